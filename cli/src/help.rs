@@ -20,8 +20,16 @@ const GROUPS: [(&str, &[&str]); 8] = [
 ];
 
 /// The flags that are defined among the tuning flags, but turn a feature on.
-const FEATURES: [&str; 7] =
-    ["auth", "allow-origin", "rooms", "archive", "backup-every-s", "webhooks", "pusher-apps"];
+const FEATURES: [&str; 8] = [
+    "auth",
+    "allow-origin",
+    "rooms",
+    "archive",
+    "backup-every-s",
+    "backup-keep-s",
+    "webhooks",
+    "pusher-apps",
+];
 
 /// Applies the layout. Man pages do without it, because they omit the text of a flag that `-h` hides.
 pub(crate) fn arrange(command: Command) -> Command {

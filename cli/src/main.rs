@@ -282,7 +282,7 @@ fn dispatch(
         Command::Webhook(webhook) => current_thread()?.block_on(webhook.run()),
         Command::Archive(archive) => current_thread()?.block_on(archive.run()),
         Command::Backup(backup) => current_thread()?.block_on(backup.run()),
-        Command::Export(export) => current_thread()?.block_on(export.run()),
+        Command::Export(export) => export.run(),
         Command::Erase(erase) => current_thread()?.block_on(erase.run()),
         Command::Restore(restore) => restore.run(),
         Command::Resume(resume) => current_thread()?.block_on(resume.run()),

@@ -263,8 +263,8 @@ impl Setting {
                 "append" | "send-webhooks" | "skip-state" | "replace-state" | "room" | "all-rooms"
                 | "yes",
             )
-            | ("restore", "folder" | "check" | "allow-missing")
-            | ("export", "output") => return None,
+            | ("restore", "folder" | "before" | "list" | "check" | "allow-missing")
+            | ("export", "folder" | "before" | "output") => return None,
             ("gateway" | "resume", "log-level") => (String::new(), "log", "log"),
             _ => (table(command, id), id, long),
         };

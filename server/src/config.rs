@@ -185,6 +185,9 @@ impl Config {
         }
         check("advertise", self.check_number_of_urls());
         check("backup_every_s", archive::check_backups(self));
+        let has_backups = self.tuning.backup_every_s.is_some();
+        let keeps_backups = self.tuning.backup_keep_s > Some(0);
+        check("backup_keep_s", must(has_backups || !keeps_backups, "needs `backup_every_s`"));
         check("client_address_header", self.check_client_address_header());
         for text in &self.allow_origins {
             check("allow_origins", origin(text).map(drop));

@@ -4,6 +4,7 @@ mod backup;
 mod encoder;
 mod record;
 
+pub(crate) use backup::encode_state;
 pub use backup::from_backup;
 pub(crate) use encoder::Encoder;
 pub use record::{Header, Line, MessageLine, Progress, ReactionLine, StateLine, Totals, VERSION};

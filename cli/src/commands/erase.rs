@@ -1,6 +1,6 @@
 //! `rollcall erase`: calls `POST /v1/erasures` on the first server that accepts it, and follows its reports.
 
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use clap::Args;
 use http_body_util::BodyExt as _;
@@ -134,10 +134,13 @@ impl Erase {
         if totals(report) == NOTHING {
             return Ok(());
         }
+
+        let within_s = report.erase_within_s;
+        let deadline = SystemTime::now() + Duration::from_secs(within_s.min(u32::MAX.into()));
         output::line(format_args!(
-            "The data leaves the disks and the archive within {} s; backups, exports and erasures delay the archive.\n\
-             Earlier backups, exports and server logs stay.",
-            report.erase_within_s
+            "The data leaves the disks and the archive within {within_s} s, by {}. That includes periodic backups.\n\
+             Outages, `rollcall backup`, exports and erasures delay the archive. Backup files, exports and server logs stay.",
+            humantime::format_rfc3339_seconds(deadline)
         ))
     }
 }

@@ -16,7 +16,8 @@ use tokio::time::timeout;
 use super::backup::STORAGE_WAIT;
 use super::client::Operator;
 use super::filter::FilterArgs;
-use super::restore::BackupInput;
+use super::restore::periodic::Choice;
+use super::restore::{BackupInput, archive_at};
 use super::servers::{Effect, Servers, accept_lines};
 use crate::output;
 use crate::output::escape::Escaped;
@@ -37,9 +38,12 @@ use crate::settings::flags::ClientArgs;
 pub(crate) struct Export {
     #[command(flatten)]
     filter: FilterArgs,
-    /// Read this backup file instead of a server, or standard input if it is -
-    #[arg(long, value_name = "FILE")]
+    /// Instead of a server, read this backup file, standard input if it is -, or a periodic backup at this archive
+    /// location
+    #[arg(long, value_name = "SOURCE")]
     backup: Option<PathBuf>,
+    #[command(flatten)]
+    choice: Choice,
     /// Write to this file, which is replaced only by a complete export
     #[arg(long, value_name = "FILE")]
     output: Option<PathBuf>,
@@ -48,14 +52,30 @@ pub(crate) struct Export {
 }
 
 impl Export {
-    pub(crate) async fn run(self) -> Result<(), Failure> {
+    pub(crate) fn run(self) -> Result<(), Failure> {
+        let location = self.backup.as_deref().map(archive_at).transpose()?.flatten();
+        if location.is_none() && self.choice.is_given() {
+            return Err(Failure::Usage(
+                "--before and --folder need --backup with an archive's directory or bucket"
+                    .to_owned(),
+            ));
+        }
+
         let mut target = file::Target::open(self.output.as_deref())?;
+        let periodic = location.map(|location| self.choice.load(&location)).transpose()?;
         let mut sink = Sink::new(target.writer(), Some(Progress::new()));
         sink.show("exporting");
-        match &self.backup {
-            Some(file) => self.read_backup(file, &mut sink)?,
-            None => self.download(self.request().await?, &mut sink).await.map_err(incomplete)?,
+        match (periodic, &self.backup) {
+            (Some((source, loaded)), _) => {
+                let write = |chunk: &str| sink.push(chunk.as_bytes());
+                source.export(&loaded, &self.backup_filter()?, write).map_err(incomplete)?;
+            }
+            (None, Some(file)) => self.read_backup(file, &mut sink)?,
+            (None, None) => crate::current_thread()?.block_on(async {
+                self.download(self.request().await?, &mut sink).await.map_err(incomplete)
+            })?,
         }
+
         let (revision, totals) = sink.finish().map_err(incomplete)?;
         target.finish()?;
         output::stderr_line(format_args!("exported {totals} at revision {revision}"));
@@ -65,11 +85,15 @@ impl Export {
         Ok(())
     }
 
-    fn read_backup(&self, file: &Path, sink: &mut Sink<impl Write>) -> Result<(), Failure> {
+    fn backup_filter(&self) -> Result<Filter, Failure> {
         let FilterArgs { room, nested, prefix, user, sent_since } = self.filter.clone();
         let filter = Filter::new(room, prefix, user)
             .and_then(|filter| filter.with_nested(nested)?.with_time(sent_since));
-        let filter = filter.map_err(|error| Failure::Usage(error.message))?;
+        filter.map_err(|error| Failure::Usage(error.message))
+    }
+
+    fn read_backup(&self, file: &Path, sink: &mut Sink<impl Write>) -> Result<(), Failure> {
+        let filter = self.backup_filter()?;
         let mut input = BackupInput::open(file)?;
         let write = |chunk: &str| sink.push(chunk.as_bytes());
         export::from_backup(&input.name, &mut input.stream, &filter, write)
@@ -196,7 +220,10 @@ EXAMPLES
     rollcall export --user ann --output ann.jsonl
 
   Bring one room back from a backup:
-    rollcall export --backup yesterday.backup --room chat/general | rollcall import -";
+    rollcall export --backup yesterday.backup --room chat/general | rollcall import -
+
+  The same from the periodic backups, as the room was two hours ago:
+    rollcall export --backup s3://bucket/path --before 2h --room chat/general | rollcall import -";
 
 #[cfg(test)]
 mod tests {

@@ -64,6 +64,25 @@ fn parse_time(text: &str) -> Result<u64, &'static str> {
     )
 }
 
+/// Like `--sent-since`, and also with an offset such as `+02:00`.
+pub(super) fn parse_zoned_time(text: &str) -> Result<u64, &'static str> {
+    let zoned = || {
+        let (local, offset) = text.split_at_checked(text.len().checked_sub("+02:00".len())?)?;
+        let local_ms = parse_time(&format!("{local}Z")).ok()?;
+        let (hours, minutes) = offset.get(1..)?.split_once(':')?;
+        let hours = hours.parse::<u64>().ok().filter(|hours| *hours < 24)?;
+        let minutes = minutes.parse::<u64>().ok().filter(|minutes| *minutes < 60)?;
+
+        let offset_ms = (60 * hours + minutes) * 60_000;
+        match offset.get(..1)? {
+            "+" => local_ms.checked_sub(offset_ms),
+            "-" => local_ms.checked_add(offset_ms),
+            _ => None,
+        }
+    };
+    zoned().map_or_else(|| parse_time(text), Ok)
+}
+
 fn unix_ms(text: &str, now: SystemTime) -> Option<u64> {
     let to_ms =
         |time: SystemTime| u64::try_from(time.duration_since(UNIX_EPOCH).ok()?.as_millis()).ok();
@@ -98,6 +117,17 @@ mod tests {
             "99y",
         ] {
             assert_eq!(unix_ms(text, now), None, "{text}");
+        }
+    }
+
+    #[test]
+    fn a_backups_time_may_have_an_offset() {
+        for time in ["09:00:00Z", "11:00:00+02:00", "03:30:00.000-05:30"] {
+            assert_eq!(parse_zoned_time(&format!("2026-12-31T{time}")), Ok(1_798_707_600_000));
+        }
+        for time in ["09:00:00", "09:00:00+24:00", "09:00:00 02:00", "09:00:00+2", "09:00:00é2:00"]
+        {
+            assert!(parse_zoned_time(&format!("2026-12-31T{time}")).is_err(), "{time}");
         }
     }
 }

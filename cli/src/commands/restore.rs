@@ -1,6 +1,6 @@
 //! `rollcall restore`: initializes the data directory of a new cluster from a backup.
 
-mod periodic;
+pub(super) mod periodic;
 
 use std::fs::File;
 use std::io::{self, IsTerminal as _, Read};
@@ -11,6 +11,7 @@ use rollcall_server::config::ArchiveLocation;
 use rollcall_server::data::{self, Restored, RestoredArchive};
 use rollcall_shared::id::NodeId;
 
+use self::periodic::Choice;
 use super::signals::Interruptible;
 use crate::output;
 use crate::output::counted;
@@ -25,7 +26,8 @@ use crate::settings::values;
 /// of servers. Restored users stay online for the grace period, so that their clients can reconnect.
 /// The objects of archived rooms go into a new folder at --archive.
 ///
-/// Given an archive's directory or bucket, restores the newest backup that --backup-every-s has stored there.
+/// Given an archive's directory or bucket, restores the newest backup that --backup-every-s has stored there,
+/// or with --before one that --backup-keep-s has kept.
 /// It prints the backup's time and contents, verifies every object, and leaves the backup's folder unchanged.
 ///
 /// To avoid repeating numbers issued after the backup, the sequence skips 1,000,000,000 numbers, plus as
@@ -51,9 +53,11 @@ pub(crate) struct Restore {
     /// archive, or else `archive` in the data directory]
     #[arg(long, value_name = "LOCATION")]
     archive: Option<ArchiveLocation>,
-    /// Use the backup in this folder of the archive; required if several folders have backups
-    #[arg(long, value_name = "FOLDER")]
-    folder: Option<String>,
+    #[command(flatten)]
+    choice: Choice,
+    /// Only list the archive's backups with their times of capture
+    #[arg(long, conflicts_with_all = ["before", "check", "allow_missing"])]
+    list: bool,
     /// Only verify the archive's backup and its objects, and write nothing
     #[arg(long)]
     check: bool,
@@ -64,13 +68,13 @@ pub(crate) struct Restore {
 
 impl Restore {
     pub(crate) fn run(self) -> Result<(), Failure> {
-        if let Some(location) = self.location()? {
+        if let Some(location) = archive_at(&self.file)? {
             return periodic::run(&self, &location);
         }
         let mut input = BackupInput::open(&self.file)?;
-        if self.folder.is_some() || self.check || self.allow_missing {
+        if self.choice.is_given() || self.list || self.check || self.allow_missing {
             return Err(Failure::Usage(format!(
-                "{} is not an archive; --folder, --check and --allow-missing need a directory or bucket",
+                "{} is not an archive; --folder, --before, --list, --check and --allow-missing need a directory or bucket",
                 input.name
             )));
         }
@@ -87,19 +91,6 @@ impl Restore {
         let (restored, archive) = restored
             .map_err(|error| Failure::Refused(format!("{error}{}", input.advice("restore -"))))?;
         self.report(restored, archive)
-    }
-
-    /// The archive to restore from, unless the argument names a file.
-    fn location(&self) -> Result<Option<ArchiveLocation>, Failure> {
-        let text = self.file.to_string_lossy();
-        if text.contains("://") {
-            return text
-                .parse()
-                .map(Some)
-                .map_err(|reason| Failure::Usage(format!("the location {reason}")));
-        }
-        Ok((text != "-" && self.file.is_dir())
-            .then(|| ArchiveLocation::directory(self.file.clone())))
     }
 
     fn data_dir(&self) -> PathBuf {
@@ -120,6 +111,18 @@ impl Restore {
             "start server {id} with this data directory, and the other servers with empty ones"
         ))
     }
+}
+
+/// The archive that an argument names, unless it names a file.
+pub(super) fn archive_at(path: &Path) -> Result<Option<ArchiveLocation>, Failure> {
+    let text = path.to_string_lossy();
+    if text.contains("://") {
+        return text
+            .parse()
+            .map(Some)
+            .map_err(|reason| Failure::Usage(format!("the location {reason}")));
+    }
+    Ok((text != "-" && path.is_dir()).then(|| ArchiveLocation::directory(path.to_owned())))
 }
 
 /// A backup in a file or on standard input.

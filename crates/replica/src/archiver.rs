@@ -6,18 +6,21 @@
 //! through its stages, `sweep` deletes unreferenced objects, and `claim` proves that the storage is current.
 //! `unreadable` keeps failing objects out of the jobs, and `uploads` reports failing uploads.
 //! `backup` stores the whole state, `prune` deletes earlier and abandoned backups, and `catalog` names them.
+//! `generations` decides which earlier backups stay, and `spare` keeps their objects from sweeps.
 //! `retained` limits the memory of an upload.
 
 mod backup;
 mod catalog;
 mod claim;
 mod draft;
+mod generations;
 mod history;
 mod job;
 mod plan;
 mod prune;
 mod recent;
 mod retained;
+mod spare;
 mod sweep;
 mod unreadable;
 mod uploads;
@@ -34,6 +37,7 @@ pub use backup::{BackupTask, Capture, IDLE_BACKUP_MS};
 pub use catalog::{BackupId, Catalog, Seal};
 use claim::Claimer;
 pub use claim::{Servers, Voter};
+use generations::Generations;
 use job::Job;
 use plan::Planner;
 use prune::Pruner;
@@ -74,6 +78,7 @@ pub struct Archiver {
     planner: Planner,
     sweeper: Sweeper,
     backups: Backups,
+    generations: Generations,
     pruner: Pruner,
     tasks: VecDeque<(TaskId, Task)>,
     owners: BTreeMap<TaskId, Owner>,
@@ -164,6 +169,10 @@ pub enum Notice {
     BackupDamaged,
     /// The folder has a backup of a higher log index than the one just stored.
     BackupOutranked,
+    /// This backup's list of objects was missing or damaged, and has been derived from its parts.
+    ListRebuilt(Seal),
+    /// Neither this backup's list nor its parts can be read, so sweeps delete nothing.
+    BackupUnreadable(Seal),
 }
 
 /// Where new objects are stored.
@@ -199,7 +208,7 @@ enum Owner {
     ClaimFolder,
     Claim,
     Resign,
-    /// A call whose result does not matter, because a later one corrects it.
+    /// A request whose result does not matter, because a later one corrects it.
     Report,
     Job(Key),
     /// A job's read of this object.
@@ -238,6 +247,7 @@ impl Archiver {
             planner: Planner::default(),
             sweeper: Sweeper::default(),
             backups: Backups::default(),
+            generations: Generations::default(),
             pruner: Pruner::default(),
             tasks: VecDeque::new(),
             owners: BTreeMap::new(),
@@ -251,6 +261,13 @@ impl Archiver {
     pub fn with_backups(mut self, every: Option<Duration>) -> Self {
         self.backups.every_ms =
             every.map(|every| u64::try_from(every.as_millis()).unwrap_or(u64::MAX));
+        self
+    }
+
+    /// Keeps replaced backups for this many seconds. With `None`, the folder's record applies.
+    #[must_use]
+    pub const fn with_retention(mut self, keep_s: Option<u32>) -> Self {
+        self.generations.setting_s = keep_s;
         self
     }
 

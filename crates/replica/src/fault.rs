@@ -181,6 +181,8 @@ pub enum Fault {
     SweepDuringBackup,
     /// Injected bug: a sweep deletes objects that the newest periodic backup names.
     SweepBeforeBackup,
+    /// A sweep deletes the objects that only a kept backup names.
+    KeptBackupSwept,
     /// Injected bug: writes to a room apply although the archiver holds it.
     HoldIgnored,
     /// Injected bug: a flush keeps trying to absorb a segment that cannot be read.
@@ -240,7 +242,7 @@ pub enum Fault {
 
 impl Fault {
     /// Every bug that tests can inject.
-    pub const ALL: [Self; 108] = [
+    pub const ALL: [Self; 109] = [
         Self::CommitWithoutQuorum,
         Self::ElectWithoutQuorum,
         Self::ReadsWithoutLease,
@@ -322,6 +324,7 @@ impl Fault {
         Self::OrphanKept,
         Self::SweepDuringBackup,
         Self::SweepBeforeBackup,
+        Self::KeptBackupSwept,
         Self::HoldIgnored,
         Self::UnreadableAbsorbed,
         Self::UnreadableForever,

@@ -20,7 +20,7 @@ use crate::folder::{File, Folder};
 use crate::frame::{FileKind, MAGIC, Preamble};
 use crate::names;
 use crate::snapshot::{Encoder, Pieces};
-pub use stream::{Reader, Writer};
+pub use stream::{ObjectLister, Reader, Writer};
 
 /// The header of a backup, which describes the state it contains.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

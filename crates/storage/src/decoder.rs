@@ -1,6 +1,7 @@
 //! Decodes a snapshot, a backup or a gateway state while its bytes arrive, so that the encoded form is never held
 //! next to the state.
 
+use rollcall_replica::archive::ObjectId;
 use rollcall_replica::directory::Directory;
 use rollcall_replica::directory::snapshot::{Builder, Piece};
 use serde::de::DeserializeOwned;
@@ -21,6 +22,8 @@ pub(crate) struct Decoder<H> {
     frames: u64,
     head: Option<H>,
     builder: Builder,
+    /// If set, this collects the archived objects, and no state is built.
+    objects: Option<Vec<ObjectId>>,
     is_ended: bool,
     /// Whether frames may follow the state.
     has_trailer: bool,
@@ -38,6 +41,7 @@ impl<H: DeserializeOwned> Decoder<H> {
             frames: 0,
             head: None,
             builder: Builder::default(),
+            objects: None,
             is_ended: false,
             has_trailer: false,
         }
@@ -46,6 +50,16 @@ impl<H: DeserializeOwned> Decoder<H> {
     /// Allows frames after the state. The caller must take the state and then these frames after each push.
     pub(crate) fn with_trailer(self) -> Self {
         Self { has_trailer: true, ..self }
+    }
+
+    /// Keeps only the ids of the archived objects, for [`Self::into_objects`].
+    pub(crate) fn for_objects(self) -> Self {
+        Self { objects: Some(Vec::new()), ..self }
+    }
+
+    pub(crate) fn into_objects(mut self) -> Result<Vec<ObjectId>, OpenError> {
+        self.advance(true)?;
+        Ok(self.objects.expect("the decoder was created for objects"))
     }
 
     /// Decodes the next bytes of the file.
@@ -156,7 +170,11 @@ impl<H: DeserializeOwned> Decoder<H> {
             }
             (FrameKind::Piece, Some(_)) => {
                 for piece in format.read_all::<Piece>(frame.content).map_err(unknown)? {
-                    self.builder.push(piece).map_err(|bad| self.damage(&bad.to_string()))?;
+                    if let Some(objects) = &mut self.objects {
+                        objects.extend(piece.objects());
+                    } else {
+                        self.builder.push(piece).map_err(|bad| self.damage(&bad.to_string()))?;
+                    }
                 }
             }
             (FrameKind::End, Some(_)) => {

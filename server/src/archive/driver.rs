@@ -72,8 +72,9 @@ async fn drive(archive: &Archive, backend: &dyn Backend, context: &Context) -> I
     // `RandomState` is seeded by the operating system.
     let seed = RandomState::new().hash_one(context.node());
     let tuning = &context.config.tuning;
-    let mut archiver =
-        Archiver::new(seed, tuning.erase_within()).with_backups(tuning.backup_every());
+    let mut archiver = Archiver::new(seed, tuning.erase_within())
+        .with_backups(tuning.backup_every())
+        .with_retention(tuning.backup_keep_s);
     let (mut tasks, started_ms) = (FuturesUnordered::new(), clock::monotonic_millis());
     let mut servers_due = Instant::now();
     loop {
@@ -148,6 +149,9 @@ async fn execute(
         Task::Backup(BackupTask::ListClaims(folder)) => {
             storage.list_claims(folder).await.map(Reply::Listed)
         }
+        Task::Backup(BackupTask::ReadObjects(seal)) => {
+            Ok(storage.objects_of(seal).await.map_or(Reply::Failed, Reply::Listed))
+        }
         Task::Backup(BackupTask::Capture) => {
             let salt = RandomState::new().hash_one(());
             let capture = backend.backup().await.map(|backup| backup.into_capture(salt));
@@ -206,6 +210,16 @@ fn log(context: &Context, notice: &Notice) {
             "archive",
             "outranked",
             "the archive has a backup that is ahead of this server; if this repeats, run `rollcall archive new-folder`"
+        ),
+        Notice::ListRebuilt(seal) => {
+            tracing::info!(seal = seal.name(), "rebuilt the object list of a kept backup");
+        }
+        Notice::BackupUnreadable(seal) => throttled_warn!(
+            log,
+            "archive",
+            "kept",
+            seal = seal.name(),
+            "cannot read a kept backup or its object list, so sweeps delete nothing; recover its files, or delete its seal"
         ),
         Notice::BackupUnchanged(..) => {}
         // The failure is logged once it is confirmed.

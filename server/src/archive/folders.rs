@@ -42,7 +42,7 @@ pub(crate) struct DescribedOld {
     /// `None` without a backup's date, or if the storage has not told.
     written_after_backup: Option<bool>,
     has_backups: bool,
-    /// Whether the folder must stay until the current one has a backup that restores without it.
+    /// Whether the folder must stay until the current one has a backup, and keeps none that needs an old folder.
     awaits_backup: bool,
 }
 
@@ -53,18 +53,21 @@ impl<'a> Folders<'a> {
 
     /// The old folders, without those that are unneeded and have been deleted.
     pub(crate) async fn old(&self, status: &Status) -> Vec<DescribedOld> {
-        let newest = match status.folder {
+        let current = match status.folder {
             Some(folder) if !status.old_folders.is_empty() => {
-                self.catalog(folder).await.unwrap_or_default().newest()
+                self.catalog(folder).await.unwrap_or_default()
             }
-            _ => None,
+            _ => Catalog::default(),
         };
-        let described = status.old_folders.iter().map(|old| self.describe_old(*old, newest));
+        let kept = if current.longest_keep_s() > 0 { usize::MAX } else { 1 };
+        let neediest = current.complete().take(kept).max_by_key(|seal| seal.old_objects);
+
+        let described = status.old_folders.iter().map(|old| self.describe_old(*old, neediest));
         join_all(described).await.into_iter().flatten().collect()
     }
 
-    /// `newest` is the current folder's backup.
-    async fn describe_old(&self, old: OldFolder, newest: Option<Seal>) -> Option<DescribedOld> {
+    /// `own` is the current folder's backup with the most objects in old folders.
+    async fn describe_old(&self, old: OldFolder, own: Option<Seal>) -> Option<DescribedOld> {
         let OldFolder { folder, objects, backup_at_ms } = old;
         let claimed_ms = match self.last_claim_ms(folder).await {
             Ok(None) if objects == 0 => return None,
@@ -84,7 +87,7 @@ impl<'a> Folders<'a> {
 
         let has_backups = catalog.as_ref().is_ok_and(|catalog| !catalog.is_empty());
         let needs_backup = has_backups || self.context.config.tuning.backup_every_s.is_some();
-        let awaits_backup = newest.map_or(needs_backup, |seal| seal.old_objects > 0);
+        let awaits_backup = own.map_or(needs_backup, |seal| seal.old_objects > 0);
 
         // Without the time, no release of `rollcall status` calls the folder deletable.
         let is_kept = awaits_backup || catalog.is_err();
@@ -99,7 +102,7 @@ impl<'a> Folders<'a> {
         })
     }
 
-    async fn catalog(&self, folder: Folder) -> Result<Catalog, Error> {
+    pub(crate) async fn catalog(&self, folder: Folder) -> Result<Catalog, Error> {
         self.in_time(stored_backups::catalog(self.store()?, folder)).await
     }
 

@@ -7,7 +7,8 @@ use bytes::Bytes;
 use futures::TryStreamExt as _;
 use rollcall_archive::{Error, Listed, Store};
 use rollcall_replica::archive::{Archived, Condition, Folder, Object, ObjectId, Probe};
-use rollcall_replica::archiver::{Catalog, Reply};
+use rollcall_replica::archiver::{Catalog, Reply, Seal};
+use rollcall_storage::backup::ObjectLister;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
@@ -171,6 +172,15 @@ impl Storage {
     pub(super) async fn list_backups(&self, folder: Folder) -> Result<Catalog, Error> {
         let list = async { stored_backups::catalog(self.store()?, folder).await };
         self.request("list", Expected::Success, list).await
+    }
+
+    /// The objects that a backup names. `None` if a part is unavailable or damaged.
+    pub(super) async fn objects_of(&self, seal: Seal) -> Option<Vec<ObjectId>> {
+        let mut lister = ObjectLister::new(&seal.name());
+        for name in seal.part_names() {
+            lister.push(&self.get(&name).await.ok()?).ok()?;
+        }
+        lister.finish().ok()
     }
 
     fn store(&self) -> Result<&Store, Error> {

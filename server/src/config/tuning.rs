@@ -46,6 +46,10 @@ pub struct Tuning {
     /// then holds every room and the secret client ids. Use the same on every server
     #[arg(long, value_name = "SECONDS", default_value = "off", value_parser = interval)]
     pub(crate) backup_every_s: Interval,
+    /// Keep earlier periodic backups for this many seconds after their replacement, or `off`. Erased data stays in
+    /// --archive that much longer [default: the value recorded in the archive, or else off]
+    #[arg(long, value_name = "SECONDS", value_parser = retention)]
+    pub(crate) backup_keep_s: Option<u32>,
     /// Start without the data of the backups in these folders of --archive, and report no fault for them; repeatable
     #[arg(long, value_name = "FOLDER[,FOLDER…]", value_delimiter = ',', value_parser = folder)]
     pub(crate) ignore_backups: Vec<Folder>,
@@ -307,6 +311,15 @@ fn interval(text: &str) -> Result<Interval, String> {
     }
     let seconds = Seconds.parse(text, &(1..=7 * 24 * 60 * 60));
     seconds.map(Some).map_err(|reason| format!("{reason}, or off"))
+}
+
+/// Seconds, or 0 for `off`.
+fn retention(text: &str) -> Result<u32, String> {
+    if text.eq_ignore_ascii_case("off") {
+        return Ok(0);
+    }
+    let seconds = Retention.parse(text, &(1..=365 * 24 * 60 * 60));
+    seconds.map(|seconds| seconds as u32).map_err(|reason| format!("{reason}, or off"))
 }
 
 fn folder(text: &str) -> Result<Folder, &'static str> {

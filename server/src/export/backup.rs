@@ -33,10 +33,24 @@ pub fn from_backup(
         waiting: Waiting::new(WAITING_BYTES),
     };
     let database = input.state()?;
-    let mut encoder = Encoder::new(&database, filter);
+    let end = encode_state(name, &database, filter, |stub| input.object(stub), &mut write)?;
+    while input.advance()? {}
+    input.finish()?;
+    write(&end)
+}
+
+/// Writes all of an export but its end, which it returns. `read` gets the scan's objects in order.
+pub(crate) fn encode_state(
+    name: &str,
+    database: &Database,
+    filter: &Filter,
+    mut read: impl FnMut(&Archived) -> Result<Vec<u8>, String>,
+    mut write: impl FnMut(&str) -> Result<(), String>,
+) -> Result<String, String> {
+    let mut encoder = Encoder::new(database, filter);
     let mut reported = 0;
     for part in database.scan(filter) {
-        let bytes = part.object().map(|stub| input.object(stub)).transpose()?;
+        let bytes = part.object().map(&mut read).transpose()?;
         let batch = database.read_part(filter, part, &bytes.unwrap_or_default());
         let batch = batch.map_err(|error| format!("{name}: {error}"))?;
         encoder.encode(batch).try_for_each(|chunk| write(&chunk))?;
@@ -46,9 +60,7 @@ pub fn from_backup(
             write(&encoder.flush_with(&Line::Progress(progress)))?;
         }
     }
-    while input.advance()? {}
-    input.finish()?;
-    write(&encoder.finish())
+    Ok(encoder.finish())
 }
 
 /// A backup that is read only as far as the scan needs.

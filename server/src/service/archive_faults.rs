@@ -130,7 +130,8 @@ fn describe(
         ),
         (
             faults.cannot_delete,
-            "Sweeps cannot delete archived objects, so erasure has stopped; allow the servers to list and delete"
+            "Sweeps cannot delete archived objects, so erasure has stopped; allow the servers to list and delete, \
+             and check the leader's logs for an unreadable backup"
                 .to_owned(),
         ),
         (

@@ -19,7 +19,7 @@ use rollcall_simulation::{Count, Counts, Plan, run};
 
 /// Each planted bug, the kind of simulation run that exposes it, and the maximum number of seeds allowed for
 /// finding it.
-const FAULTS: [(Fault, Kind, u64); 101] = [
+const FAULTS: [(Fault, Kind, u64); 102] = [
     (CommitWithoutQuorum, Sessions, 1_000),
     (ElectWithoutQuorum, General, 100),
     (ReadsWithoutLease, Sessions, 200),
@@ -94,6 +94,7 @@ const FAULTS: [(Fault, Kind, u64); 101] = [
     (OrphanKept, Archive, 200),
     (SweepDuringBackup, Archive, 200),
     (SweepBeforeBackup, Archive, 200),
+    (KeptBackupSwept, Archive, 200),
     (HoldIgnored, Archive, 200),
     (UnreadableAbsorbed, Archive, 200),
     (UnreadableForever, Archive, 200),

@@ -10,6 +10,7 @@ mod faults;
 mod final_backup;
 mod forbidden;
 mod import;
+mod kept;
 mod load;
 mod mock;
 mod periodic;

@@ -1,13 +1,16 @@
 //! `rollcall restore LOCATION`: chooses, describes and restores a periodic backup.
+//! `export --backup LOCATION` chooses in the same way.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use clap::Args;
 use rollcall_server::config::ArchiveLocation;
 use rollcall_server::data::periodic::{Candidate, Loaded, Source, Target};
 
 use super::Restore;
+use crate::commands::filter::parse_zoned_time;
 use crate::commands::signals::on_signal;
 use crate::commands::status::uptime;
 use crate::output;
@@ -15,14 +18,70 @@ use crate::output::counted;
 use crate::output::failure::Failure;
 use crate::output::progress::Progress;
 
+/// The flags that choose among an archive's backups.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct Choice {
+    /// Use the backup in this folder of the archive; required if several folders have backups
+    #[arg(long, value_name = "FOLDER")]
+    folder: Option<String>,
+    /// Use the archive's last backup that was captured at or before this time: 2h for two hours ago, or
+    /// 2026-12-31T09:00:00Z [default: the newest]
+    #[arg(long, value_name = "TIME", value_parser = parse_zoned_time)]
+    before: Option<u64>,
+}
+
+impl Choice {
+    pub(crate) const fn is_given(&self) -> bool {
+        self.folder.is_some() || self.before.is_some()
+    }
+
+    /// Reads the chosen backup, and describes it on standard error.
+    pub(crate) fn load(&self, location: &ArchiveLocation) -> Result<(Source, Loaded), Failure> {
+        let (source, candidates) = open(location)?;
+        let chosen =
+            self.backup(&source, choose(&source, location, &candidates, self.folder())?)?;
+        let loaded = source.load(&chosen).map_err(refused)?;
+
+        output::stderr_line(describe(&chosen, &loaded));
+        if let Some(warning) = loaded.passed_over(&chosen) {
+            output::stderr_line(format_args!("warning: {warning}"));
+        }
+        Ok((source, loaded))
+    }
+
+    fn folder(&self) -> Option<&str> {
+        self.folder.as_deref().map(|folder| folder.trim_end_matches('/'))
+    }
+
+    /// The chosen backup in the folder of `newest`.
+    fn backup(&self, source: &Source, newest: &Candidate) -> Result<Candidate, Failure> {
+        let Some(time_ms) = self.before else { return Ok(*newest) };
+        source.before(newest, time_ms).map_err(refused)?.ok_or_else(|| {
+            refused(format!(
+                "folder {} has no backup from {} or earlier; `rollcall restore LOCATION --list` shows those that \
+                 `backup_keep_s` has kept",
+                newest.folder(),
+                exact_date(time_ms)
+            ))
+        })
+    }
+}
+
 pub(super) fn run(args: &Restore, location: &ArchiveLocation) -> Result<(), Failure> {
-    let source = Source::open(location, crate::current_thread()?).map_err(refused)?;
-    let candidates = source.candidates().map_err(refused)?;
-    let wanted = args.folder.as_deref().map(|folder| folder.trim_end_matches('/'));
-    let chosen = choose(&source, location, &candidates, wanted)?;
+    let (source, candidates) = open(location)?;
+    let wanted = args.choice.folder();
+    if args.list && wanted.is_none() {
+        return candidates.iter().try_for_each(|folder| list(&source, folder));
+    }
+    let newest = choose(&source, location, &candidates, wanted)?;
+    if args.list {
+        return list(&source, newest);
+    }
+
+    let chosen = &args.choice.backup(&source, newest)?;
     let loaded = source.load(chosen).map_err(refused)?;
     output::line(describe(chosen, &loaded))?;
-    for doubt in omissions(&loaded, &candidates).chain(source.doubts(chosen).map_err(refused)?) {
+    for doubt in omissions(&loaded, &candidates).chain(source.doubts(newest).map_err(refused)?) {
         output::stderr_line(format_args!("warning: {doubt}"));
     }
 
@@ -68,10 +127,39 @@ pub(super) fn run(args: &Restore, location: &ArchiveLocation) -> Result<(), Fail
     }
     args.report(restored, archive)?;
     output::line("then repeat the revocations, deletions and erasures since the backup")?;
+    if chosen.name() != newest.name() {
+        output::line(format_args!(
+            "the folder has later backups; start the servers with --ignore-backups {}, or they report a fault",
+            chosen.folder()
+        ))?;
+    }
     output::line(format_args!(
         "keep folder {} until `rollcall status` says that it can be deleted; the new cluster has no backup yet",
         chosen.folder()
     ))
+}
+
+/// Opens an archive, and finds at least one folder with backups.
+fn open(location: &ArchiveLocation) -> Result<(Source, Vec<Candidate>), Failure> {
+    let source = Source::open(location, crate::current_thread()?).map_err(refused)?;
+    let candidates = source.candidates().map_err(refused)?;
+    if candidates.is_empty() {
+        return Err(refused(format!(
+            "{location} contains no folder with backups; pass a backup file, or the exact `archive` of a server \
+             with `backup_every_s`, without a folder's name"
+        )));
+    }
+    Ok((source, candidates))
+}
+
+fn list(source: &Source, folder: &Candidate) -> Result<(), Failure> {
+    for (backup, is_complete) in source.generations(folder).map_err(refused)? {
+        let at_ms = backup.taken_at_ms();
+        let remark = if is_complete { "" } else { "  incomplete" };
+        let age = format!("{} ago", age(at_ms));
+        output::line(format_args!("{}  {age:>12}  {}{remark}", exact_date(at_ms), backup.name()))?;
+    }
+    Ok(())
 }
 
 fn choose<'a>(
@@ -81,12 +169,6 @@ fn choose<'a>(
     wanted: Option<&str>,
 ) -> Result<&'a Candidate, Failure> {
     let problem = match (candidates, wanted) {
-        ([], _) => {
-            return Err(refused(format!(
-                "{location} contains no folder with backups; pass a backup file, or the exact `archive` of a server \
-                 with `backup_every_s`, without a folder's name"
-            )));
-        }
         ([only], None) => return Ok(only),
         (_, None) => "backups in several folders".to_owned(),
         (_, Some(wanted)) => match candidates.iter().find(|candidate| candidate.folder() == wanted)
@@ -151,8 +233,17 @@ fn omissions(loaded: &Loaded, candidates: &[Candidate]) -> impl Iterator<Item = 
 }
 
 fn title(candidate: &Candidate, taken_at_ms: u64) -> String {
-    let age = uptime(time(taken_at_ms).elapsed().unwrap_or_default());
-    format!("folder {}: backup of {} ({age} ago)", candidate.folder(), date(taken_at_ms))
+    let age = age(taken_at_ms);
+    format!("folder {}: backup of {} ({age} ago)", candidate.folder(), exact_date(taken_at_ms))
+}
+
+fn age(unix_ms: u64) -> String {
+    uptime(time(unix_ms).elapsed().unwrap_or_default())
+}
+
+/// With milliseconds, so that `--before` with this text chooses the same backup.
+fn exact_date(unix_ms: u64) -> String {
+    humantime::format_rfc3339_millis(time(unix_ms)).to_string()
 }
 
 fn date(unix_ms: u64) -> String {

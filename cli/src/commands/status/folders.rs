@@ -115,7 +115,7 @@ impl OldFolder {
                 format!("old folder {folder} is still needed for {}", counted(*objects, "object"))
             }
             _ if self.awaits_backup => format!(
-                "old folder {folder} is still needed until this cluster's next periodic backup"
+                "old folder {folder} is still needed until this cluster's next periodic backup, and by kept backups that name its objects"
             ),
             _ if *deletable => format!("{unneeded} and can be deleted"),
             Some(idle) => {

@@ -6,8 +6,9 @@
 use std::fmt;
 
 use super::catalog::{BackupId, Catalog, File, Seal};
+use super::generations::Moment;
 use super::retained::Retained;
-use super::{Archiver, Notice, Owner, Reply, Task};
+use super::{Archiver, Notice, Owner, Reply, Task, spare};
 use crate::Database;
 use crate::archive::{Folder, ObjectId, View};
 use crate::consensus::ids::Index;
@@ -23,6 +24,8 @@ pub enum BackupTask {
     List(Folder),
     /// Lists the claims of a folder.
     ListClaims(Folder),
+    /// Reads a backup's parts, and lists the archived objects that it names.
+    ReadObjects(Seal),
 }
 
 /// A copy of the committed state, which is encoded as its parts are taken.
@@ -53,6 +56,8 @@ pub(super) struct Backups {
     pub(super) is_any_sealed: bool,
     /// The folder of the running or last backup.
     folder: Option<Folder>,
+    /// The folder whose retention has been listed.
+    listed: Option<Folder>,
     stage: Stage,
     due_at_ms: u64,
     is_in_flight: bool,
@@ -106,13 +111,17 @@ enum Stage {
     Proving(Seal),
     /// The listing is last, in case that directory was mounted again meanwhile.
     Listing(Seal),
+    /// The backup is complete, and this retention in seconds is stored (A24).
+    Recording(Seal, u32),
 }
 
 #[derive(Debug)]
 struct Upload {
     /// Counts the parts before this one.
     seal: Seal,
-    part: Vec<u8>,
+    /// A part, or the list that follows the last one.
+    file: File,
+    bytes: Vec<u8>,
     rest: Box<Capture>,
 }
 
@@ -233,13 +242,19 @@ impl Archiver {
 
         let task = match &self.backups.stage {
             Stage::Idle | Stage::Claimed(..) => return,
+            Stage::Capturing if self.backups.listed != Some(folder) => {
+                Task::Backup(BackupTask::List(folder))
+            }
             Stage::Capturing => Task::Backup(BackupTask::Capture),
-            Stage::Storing(upload) => Task::Put(upload.name(), upload.part.clone()),
-            Stage::Comparing(upload) => Task::Get(upload.name()),
+            Stage::Storing(upload) => Task::Put(upload.file.to_string(), upload.bytes.clone()),
+            Stage::Comparing(upload) => Task::Get(upload.file.to_string()),
             Stage::Claiming(_) if !self.claimer.is_renewed(&view.head().proof) => return,
             Stage::Claiming(_) => Task::Backup(BackupTask::ListClaims(folder)),
             Stage::Sealing(seal) => Task::Put(seal.name(), Vec::new()),
             Stage::Proving(_) => Task::Get(self.proof()),
+            Stage::Recording(seal, keep_s) => {
+                Task::Put(File::Record(seal.id, *keep_s).to_string(), Vec::new())
+            }
             Stage::Checking(..) | Stage::Listing(_) => Task::Backup(BackupTask::List(folder)),
         };
         self.backups.is_in_flight = true;
@@ -249,17 +264,30 @@ impl Archiver {
     pub(super) fn advance_backup(&mut self, reply: Reply) {
         self.backups.is_in_flight = false;
         self.backups.stage = match (std::mem::take(&mut self.backups.stage), reply) {
+            (Stage::Capturing, Reply::Backups(catalog)) => {
+                self.note_backups(&catalog);
+                self.backups.listed = self.backups.folder;
+                Stage::Capturing
+            }
             (Stage::Capturing, Reply::Captured(capture)) => self.begin_upload(capture),
             (Stage::Checking(seal, at_ms), Reply::Backups(catalog)) => {
                 self.finish_check(seal, at_ms, &catalog)
             }
             (Stage::Checking(..), _) => self.retry_backup(Stage::Capturing),
             (Stage::Storing(upload), Reply::Done) => Stage::Comparing(upload),
-            (Stage::Comparing(Upload { seal, part, rest }), Reply::Bytes(read)) if read == part => {
+            (Stage::Comparing(upload), Reply::Bytes(read)) if read == upload.bytes => {
                 // The next part can then reuse this memory.
-                drop((read, part));
+                drop((read, upload.bytes));
                 self.backups.retained.handle_part(self.now_ms);
-                Stage::next_part(Seal { parts: seal.parts + 1, ..seal }, rest)
+                if matches!(upload.file, File::List(_)) {
+                    self.claimer.renew();
+                    Stage::Claiming(upload.seal)
+                } else {
+                    self.next_file(
+                        Seal { parts: upload.seal.parts + 1, ..upload.seal },
+                        upload.rest,
+                    )
+                }
             }
             (Stage::Comparing(upload), Reply::Bytes(_) | Reply::Missing) => {
                 self.notify(Notice::BackupDamaged);
@@ -269,8 +297,16 @@ impl Archiver {
             (Stage::Sealing(seal), Reply::Done) => Stage::Proving(seal),
             (Stage::Proving(seal), Reply::Bytes(_)) => Stage::Listing(seal),
             (Stage::Listing(seal), Reply::Backups(catalog)) => self.finish_backup(seal, &catalog),
+            (Stage::Recording(seal, _), Reply::Done) => self.complete_backup(seal),
             (stage, _) => self.retry_backup(stage),
         };
+    }
+
+    /// Takes the retention and the replacements from a listing.
+    pub(super) fn note_backups(&mut self, catalog: &Catalog) {
+        let unix_ms = self.date.and_then(|date| date.expiry_ms).unwrap_or_else(|| self.stamp_ms());
+        let now = Moment { monotonic_ms: self.now_ms, unix_ms, own: self.backups.begun };
+        self.generations.handle_listing(catalog, now);
     }
 
     fn begin_upload(&mut self, capture: Box<Capture>) -> Stage {
@@ -292,7 +328,19 @@ impl Archiver {
         self.backups.retained.handle_start(self.now_ms);
         let old_objects =
             capture.database.archived().filter(|stub| stub.id().folder != folder).count();
-        Stage::next_part(Seal { id, parts: 0, old_objects }, capture)
+        self.next_file(Seal { id, parts: 0, old_objects }, capture)
+    }
+
+    fn next_file(&self, seal: Seal, mut rest: Box<Capture>) -> Stage {
+        let (file, bytes) = match rest.parts.next() {
+            Some(part) => (File::Part(seal.id, seal.parts), part),
+            None if self.generations.is_used() => {
+                let objects = rest.database.archived().map(|stub| stub.id());
+                (File::List(seal.id), spare::encode(seal.id, objects))
+            }
+            None => return Stage::Claiming(seal),
+        };
+        Stage::Storing(Upload { seal, file, bytes, rest })
     }
 
     /// Whether a backup of `capture` would serve no better than the `completed` one.
@@ -312,6 +360,7 @@ impl Archiver {
     }
 
     fn finish_backup(&mut self, seal: Seal, catalog: &Catalog) -> Stage {
+        self.note_backups(catalog);
         if !catalog.is_complete(seal) {
             self.notify(Notice::BackupDamaged);
             return self.retry_backup(Stage::Idle);
@@ -322,6 +371,13 @@ impl Archiver {
             return self.retry_backup(Stage::Idle);
         }
 
+        match self.generations.current_s() {
+            Some(keep_s) => Stage::Recording(seal, keep_s),
+            None => self.complete_backup(seal),
+        }
+    }
+
+    fn complete_backup(&mut self, seal: Seal) -> Stage {
         self.backups.completed = Some(seal);
         self.backups.retained.is_starved = false;
         self.backups.expires_at_ms = self.after(IDLE_BACKUP_MS);
@@ -343,21 +399,6 @@ impl Archiver {
     const fn retry_backup(&mut self, stage: Stage) -> Stage {
         self.backups.retry_at_ms = self.after(RETRY_MS);
         stage
-    }
-}
-
-impl Stage {
-    fn next_part(seal: Seal, mut rest: Box<Capture>) -> Self {
-        match rest.parts.next() {
-            Some(part) => Self::Storing(Upload { seal, part, rest }),
-            None => Self::Claiming(seal),
-        }
-    }
-}
-
-impl Upload {
-    fn name(&self) -> String {
-        File::Part(self.seal.id, self.seal.parts).to_string()
     }
 }
 

@@ -1,6 +1,6 @@
 //! The names of periodic backups, and what a listing of them says. Later releases must be able to parse these names.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use crate::archive::Folder;
@@ -28,9 +28,13 @@ pub struct Seal {
     pub old_objects: usize,
 }
 
-/// An object that belongs to a backup.
+/// An object that belongs to a backup. The variants are deleted from the last to the first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum File {
+    /// Empty. The backup was completed, and what it replaced stays for this many seconds (A24).
+    Record(BackupId, u32),
+    /// The archived objects that the backup names (A27).
+    List(BackupId),
     Part(BackupId, u32),
     Seal(Seal),
 }
@@ -54,7 +58,7 @@ impl Catalog {
     /// Whether there is not even a part of a backup.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.files().all(|file| !file.is_backup())
     }
 
     /// The highest backup that has its seal and all its parts.
@@ -64,7 +68,7 @@ impl Catalog {
     }
 
     /// The complete backups from the highest down.
-    pub(super) fn complete(&self) -> impl Iterator<Item = Seal> {
+    pub fn complete(&self) -> impl Iterator<Item = Seal> {
         self.seals().filter(|seal| self.is_complete(*seal))
     }
 
@@ -72,16 +76,37 @@ impl Catalog {
     pub fn seals(&self) -> impl Iterator<Item = Seal> {
         self.0.iter().rev().filter_map(|file| match file {
             File::Seal(seal) => Some(*seal),
-            File::Part(..) => None,
+            _ => None,
         })
     }
 
-    pub(super) fn is_complete(&self, seal: Seal) -> bool {
-        let has_part = |number| self.0.contains(&File::Part(seal.id, number));
-        self.0.contains(&File::Seal(seal)) && (0..seal.parts).all(has_part)
+    /// Whether the listing has this seal and all its parts.
+    #[must_use]
+    pub fn is_complete(&self, seal: Seal) -> bool {
+        let has_part = |number| self.has(File::Part(seal.id, number));
+        self.has(File::Seal(seal)) && (0..seal.parts).all(has_part)
     }
 
-    /// All parts, and then all seals.
+    pub(super) fn has(&self, file: File) -> bool {
+        self.0.contains(&file)
+    }
+
+    /// The longest recorded retention in seconds, or 0 if no backup is kept.
+    #[must_use]
+    pub fn longest_keep_s(&self) -> u32 {
+        self.records().into_values().max().unwrap_or(0)
+    }
+
+    /// The retention in seconds that was recorded with each backup.
+    pub(super) fn records(&self) -> BTreeMap<BackupId, u32> {
+        let records = self.files().map_while(|file| match file {
+            File::Record(id, keep_s) => Some((id, keep_s)),
+            _ => None,
+        });
+        records.collect()
+    }
+
+    /// All records, lists, parts and seals, in this order.
     pub(super) fn files(&self) -> impl Iterator<Item = File> {
         self.0.iter().copied()
     }
@@ -108,18 +133,27 @@ impl File {
         let number = u64::from_str_radix(fields.next()?, 16).ok()?;
         let id = BackupId { folder, index, taken_at_ms, number };
 
-        let count = fields.next()?.parse().ok()?;
-        let file = match fields.next()? {
-            "part" => Self::Part(id, count),
-            old => Self::Seal(Seal { id, parts: count, old_objects: old.parse().ok()? }),
+        let file = match (fields.next()?, fields.next()) {
+            (_, None) => Self::List(id),
+            (keep_s, Some("keep")) => Self::Record(id, keep_s.parse().ok()?),
+            (number, Some("part")) => Self::Part(id, number.parse().ok()?),
+            (parts, Some(old)) => {
+                Self::Seal(Seal { id, parts: parts.parse().ok()?, old_objects: old.parse().ok()? })
+            }
         };
         (file.to_string() == name).then_some(file)
     }
 
     pub(super) const fn id(self) -> BackupId {
         match self {
-            Self::Part(id, _) | Self::Seal(Seal { id, .. }) => id,
+            Self::Record(id, _) | Self::List(id) | Self::Part(id, _) => id,
+            Self::Seal(seal) => seal.id,
         }
+    }
+
+    /// Whether a restore needs this file.
+    pub(super) const fn is_backup(self) -> bool {
+        matches!(self, Self::Part(..) | Self::Seal(_))
     }
 }
 
@@ -128,6 +162,8 @@ impl fmt::Display for File {
         let BackupId { folder, index, taken_at_ms, number } = self.id();
         write!(f, "{}/{:020}-{taken_at_ms}-{number:016x}", Catalog::path(folder), index.0)?;
         match self {
+            Self::Record(_, keep_s) => write!(f, ".{keep_s}.keep"),
+            Self::List(_) => write!(f, ".objects"),
             Self::Part(_, part) => write!(f, ".{part:06}.part"),
             Self::Seal(seal) => write!(f, ".{}-{}.seal", seal.parts, seal.old_objects),
         }

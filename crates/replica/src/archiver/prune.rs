@@ -1,5 +1,6 @@
-//! Deletes the backups below the highest complete one (A17), and abandoned parts (A22). Like a sweep, it first looks for a
-//! copy of the cluster (A8), whose log indexes say nothing about this cluster's backups. That also finds a successor's claim.
+//! Deletes the backups below the highest complete one (A17) that are not kept (A24), and abandoned
+//! parts (A22). Like a sweep, it first looks for a copy of the cluster (A8), whose log indexes say
+//! nothing about this cluster's backups. That also finds a successor's claim.
 //!
 //! It does not depend on a new backup, for which full storage may have no space.
 
@@ -54,6 +55,10 @@ impl Pruner {
     pub(super) fn interrupt(&mut self) {
         self.stage = Stage::Idle;
     }
+
+    pub(super) const fn is_idle(&self) -> bool {
+        matches!(self.stage, Stage::Idle)
+    }
 }
 
 impl Archiver {
@@ -61,7 +66,7 @@ impl Archiver {
     pub(super) fn prune(&mut self, view: View<'_>, folder: Folder) {
         let proof = &view.head().proof;
         // Only a listing that begins after the confirmation may show that a seal is missing.
-        if matches!(self.pruner.stage, Stage::Idle) && self.claimer.is_renewed(proof) {
+        if self.pruner.is_idle() && self.claimer.is_renewed(proof) {
             for state in self.pruner.unsealed.values_mut().filter(|it| **it == Unsealed::Noted) {
                 *state = Unsealed::Abandoned;
                 self.pruner.due_at_ms = 0;
@@ -70,7 +75,7 @@ impl Archiver {
 
         let is_due = self.pruner.due_at_ms <= self.now_ms && self.has_outwaited(proof);
         self.pruner.stage = match std::mem::take(&mut self.pruner.stage) {
-            Stage::Idle if is_due => {
+            Stage::Idle if is_due && !self.sweeper.is_sparing() => {
                 self.pruner.due_at_ms = self.after(self.period_ms);
                 self.start(Owner::Prune, Task::Backup(BackupTask::List(folder)));
                 Stage::ListingBackups(folder)
@@ -83,7 +88,8 @@ impl Archiver {
 
     /// The replaced and the abandoned files of a listing, with the seals last.
     fn choose_files(&mut self, catalog: &Catalog) -> Vec<File> {
-        let listed: BTreeSet<_> = catalog.files().map(File::id).collect();
+        let contents = || catalog.files().filter(|file| !matches!(file, File::Record(..)));
+        let listed: BTreeSet<_> = contents().map(File::id).collect();
         let sealed: BTreeSet<_> = catalog.seals().map(|seal| seal.id).collect();
         let unsealed = &mut self.pruner.unsealed;
         unsealed.retain(|id, _| listed.contains(id));
@@ -102,13 +108,24 @@ impl Archiver {
             .filter(|seal| self.backups.completed == Some(*seal))
             .or_else(|| catalog.complete().skip(1).find(|seal| !unsealed.contains_key(&seal.id)));
 
-        let is_replaced = |id| kept.is_some_and(|kept| id < kept.id);
+        let surplus = self.generations.surplus(catalog, self.now_ms);
+        let is_surplus = |id| !self.generations.is_used() || surplus.contains(&id);
+        let is_replaced = |id| kept.is_some_and(|kept| id < kept.id) && is_surplus(id);
         let is_abandoned =
             |id| !sealed.contains(&id) && unsealed.get(&id) == Some(&Unsealed::Abandoned);
-        catalog.files().filter(|file| is_replaced(file.id()) || is_abandoned(file.id())).collect()
+        let stays = |id| !is_replaced(id) && !is_abandoned(id);
+
+        let mut files = unneeded_records(catalog, listed.into_iter().filter(|id| stays(*id)));
+        files.extend(contents().filter(|file| !stays(file.id())));
+        files
     }
 
     fn delete_next(&mut self, folder: Folder, mut files: Vec<File>) -> Stage {
+        // A backup that remains still needs its list and its records.
+        if self.pruner.is_failing {
+            files.retain(|file| file.is_backup());
+        }
+
         // The cluster may have left the listed folder (A7).
         let Some(file) = files.pop_if(|file| file.id().folder == folder) else {
             self.pruner.has_failed = std::mem::take(&mut self.pruner.is_failing);
@@ -121,6 +138,10 @@ impl Archiver {
     pub(super) fn advance_pruning(&mut self, reply: Reply) {
         self.pruner.stage = match (std::mem::take(&mut self.pruner.stage), reply) {
             (Stage::ListingBackups(folder), Reply::Backups(catalog)) => {
+                self.note_backups(&catalog);
+                let expiry_ms = self.generations.next_expiry_ms(self.now_ms);
+                self.pruner.due_at_ms = self.pruner.due_at_ms.min(expiry_ms);
+
                 self.start(Owner::Prune, Task::Backup(BackupTask::ListClaims(folder)));
                 Stage::ListingClaims(self.choose_files(&catalog))
             }
@@ -137,6 +158,17 @@ impl Archiver {
             _ => Stage::Idle,
         };
     }
+}
+
+/// All records but the highest, and each remaining backup's own and next one.
+fn unneeded_records(catalog: &Catalog, remaining: impl Iterator<Item = BackupId>) -> Vec<File> {
+    let records = catalog.records();
+    let mut unneeded = records.clone();
+    unneeded.pop_last();
+    for (id, _) in remaining.flat_map(|id| records.range(id..).take(2)) {
+        unneeded.remove(id);
+    }
+    unneeded.into_iter().map(|(id, keep_s)| File::Record(id, keep_s)).collect()
 }
 
 /// The most abandoned uploads that are remembered while listings fail.

@@ -8,6 +8,7 @@
 //! its own log knows, and a sweep that finds an unknown claim closes the folder for both clusters (A8). In format 6, the
 //! sweep itself stores the claim.
 
+use super::spare::{Sparing, Verdict};
 use super::{Archiver, Notice, Owner, Place, RETRY_MS, Reply, Task};
 use crate::archive::{FaultOp, Folder, ObjectId, Op, SUSPENSION_MS, View, suspend_sweeps};
 use crate::command::Called;
@@ -40,6 +41,8 @@ enum Stage {
     Starting(ObjectId),
     Listing(ObjectId),
     Listed(ObjectId, Vec<ObjectId>),
+    /// The search has the noted objects.
+    Sparing(Garbage, Box<Sparing>),
     /// The claim is logged, and then stored.
     Claiming(ObjectId, Garbage),
     /// This foreign object is confirmed by the log. Then the folder is closed, and then left.
@@ -69,6 +72,10 @@ impl Sweeper {
     pub(super) const fn suspects_copy(&self) -> bool {
         matches!(self.stage, Stage::Confirming(_) | Stage::Closing(_) | Stage::Leaving)
     }
+
+    pub(super) const fn is_sparing(&self) -> bool {
+        matches!(self.stage, Stage::Sparing(..))
+    }
 }
 
 impl Archiver {
@@ -96,6 +103,7 @@ impl Archiver {
             Stage::Draining(_) => Stage::Idle,
             Stage::Listed(own, _) if own.folder != folder => Stage::Idle,
             Stage::Listed(own, listed) if own.round <= round => self.compare(view, own, listed),
+            Stage::Sparing(garbage, sparing) => self.spare(folder, garbage, sparing),
             stage => stage,
         };
         self.delete_some();
@@ -103,7 +111,9 @@ impl Archiver {
             Stage::Draining(_) | Stage::Starting(_) => true,
             Stage::Confirming(_) | Stage::Closing(_) | Stage::Leaving => true,
             Stage::Listing(own) | Stage::Listed(own, _) => round < own.round,
-            Stage::Idle | Stage::Claiming(..) | Stage::Deleting { .. } => false,
+            Stage::Idle | Stage::Sparing(..) | Stage::Claiming(..) | Stage::Deleting { .. } => {
+                false
+            }
         }
     }
 
@@ -129,6 +139,10 @@ impl Archiver {
                 self.backups.is_any_sealed = is_sealed;
                 self.sweeper.has_failed = false;
                 Stage::Listed(own, listed)
+            }
+            (Stage::Sparing(garbage, mut sparing), reply) => {
+                self.advance_sparing(&mut sparing, reply);
+                Stage::Sparing(garbage, sparing)
             }
             (Stage::Claiming(own, garbage), Reply::Called(Called::Done)) => {
                 self.start(Owner::Sweep, Task::Put(own.to_string(), Vec::new()));
@@ -219,12 +233,40 @@ impl Archiver {
         let (noted, new) = unnamed.partition(is_noted);
         let next_sweep_ms =
             if deletes { self.after(self.period_ms) } else { self.second_sweep_ms(view) };
-        let garbage = Garbage { noted, new, deletes, next_sweep_ms };
+        let mut garbage = Garbage { noted, new, deletes, next_sweep_ms };
+        // Without a completed backup, A18 has released only claims.
+        if let Some(seal) = self.backups.completed
+            && deletes
+            && self.generations.is_used()
+        {
+            let sparing = Sparing::new(seal, std::mem::take(&mut garbage.noted));
+            return self.spare(own.folder, garbage, Box::new(sparing));
+        }
         if view.has_proofs() {
             return self.begin_deleting(garbage);
         }
         self.start(Owner::Sweep, Task::Call(Op::Claim { id: own, deletes }.into()));
         Stage::Claiming(own, garbage)
+    }
+
+    /// Takes the next step of the search for objects that kept backups name (A27).
+    fn spare(&mut self, folder: Folder, garbage: Garbage, mut sparing: Box<Sparing>) -> Stage {
+        match self.poll_sparing(&mut sparing) {
+            None => Stage::Sparing(garbage, sparing),
+            Some(Verdict::Complete) => {
+                // The cluster may have left the listed folder (A7).
+                let noted = sparing.unnamed.into_iter().filter(|id| id.folder == folder).collect();
+                let stage = self.begin_deleting(Garbage { noted, ..garbage });
+                // They stay noted, so that they cause no further backup.
+                self.sweeper.noted.get_or_insert_default().extend(sparing.spared);
+                stage
+            }
+            Some(Verdict::Failed) => {
+                self.report_sweep(true);
+                self.sweeper.due_at_ms = self.after(self.period_ms / 4);
+                Stage::Idle
+            }
+        }
     }
 
     fn begin_deleting(&mut self, Garbage { noted, new, deletes, next_sweep_ms }: Garbage) -> Stage {

@@ -18,6 +18,7 @@ use serde::{Deserialize, Serialize};
 
 use super::messages::{Retention, StoredMarks};
 use super::session::Session;
+use super::stubs::ObjectId;
 use super::{Bounds, Directory, INITIAL_GRACE, MessageBounds, Registration};
 use crate::command::{Applied, Digest, Generation, Principal, StoredPresence};
 use crate::consensus::ids::{Index, Position};
@@ -78,6 +79,14 @@ pub struct Piece {
 }
 
 impl Piece {
+    /// The archived objects that this chunk names.
+    pub fn objects(&self) -> impl Iterator<Item = ObjectId> {
+        self.items.iter().filter_map(|item| match item {
+            Item::Record(Record::Stub(_, stub, _)) => Some(stub.id),
+            _ => None,
+        })
+    }
+
     /// Makes the state values and messages that `own` already has share its memory. A server holds its own state until
     /// it has received the whole snapshot, and may lack the memory for two.
     pub(crate) fn share_data(&mut self, own: &Directory) {

@@ -169,6 +169,33 @@ impl Reader {
     }
 }
 
+/// Finds the archived objects that a periodic backup names, without holding its state in memory.
+pub struct ObjectLister(Decoder<Backup>);
+
+impl ObjectLister {
+    /// Starts a backup that errors call `name`.
+    #[must_use]
+    pub fn new(name: &str) -> Self {
+        Self(Decoder::new(name, FileKind::Backup).with_trailer().for_objects())
+    }
+
+    /// Decodes the next bytes.
+    ///
+    /// # Errors
+    /// The data is corrupt, is not a backup, or was written by a newer version.
+    pub fn push(&mut self, bytes: &[u8]) -> Result<(), OpenError> {
+        self.0.push(bytes)
+    }
+
+    /// Returns the objects.
+    ///
+    /// # Errors
+    /// The backup is incomplete.
+    pub fn finish(self) -> Result<Vec<ObjectId>, OpenError> {
+        self.0.into_objects()
+    }
+}
+
 /// The size of an object's frames. Tests use a small one so that their objects have several.
 const PART_BYTES: usize = if cfg!(test) { 64 } else { 128 * 1024 };
 /// How many bytes are buffered at once. Taking a frame moves the rest of the buffer, and objects can be small.

@@ -4,7 +4,7 @@
 //! Most runs have one log and no consensus. To the archive, an election or a partition is a call that fails, or that
 //! arrives late from a paused archiver, and those are injected directly. Other runs commit their log on a simulated
 //! cluster (`servers`), or measure what healthy storage costs (`steady`). Some seeds add a run with `erasures`.
-//! A seventh have `periodic` backups.
+//! Two sevenths have `periodic` backups, and in half of those earlier ones are `kept`.
 
 mod backups;
 mod claims;
@@ -12,6 +12,7 @@ mod clients;
 mod contents;
 mod erasures;
 mod fairness;
+mod kept;
 mod log;
 mod mistakes;
 mod pages;
@@ -78,6 +79,8 @@ struct World {
     backup: Option<Backup>,
     /// Set if the run has periodic backups.
     periodic: Option<periodic::Periodic>,
+    /// Set if the run keeps earlier backups.
+    kept: Option<kept::Kept>,
     /// The last state of the previous incarnation, which may still be serving reads.
     predecessor: Option<Database>,
     image: Option<mistakes::Image>,
@@ -120,6 +123,7 @@ fn run_world(seed: u64, logged: bool, scenario: fn(&mut World) -> Outcome) -> Ru
         waiting: Vec::new(),
         backup: None,
         periodic: periodic::Periodic::of(seed),
+        kept: kept::Kept::of(seed),
         predecessor: None,
         image: None,
         trace: Trace::new(),
@@ -193,6 +197,7 @@ impl World {
 
     fn inject_fault(&mut self) -> Outcome {
         self.disturb_backups();
+        self.damage_list();
         match self.random.below(600) {
             0..=2 => {
                 self.outage_until_ms = self.now_ms + self.random.between(500, 15_000);

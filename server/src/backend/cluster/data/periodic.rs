@@ -1,4 +1,4 @@
-//! Reads, checks and restores a periodic backup. It is for the `rollcall` command, and no stable API.
+//! Reads, checks, exports and restores a periodic backup. It is for the `rollcall` command, and no stable API.
 //!
 //! The source is only read, because its cluster may still run. For the same reason, a restore copies the objects.
 
@@ -6,11 +6,12 @@ use std::fmt;
 use std::path::Path;
 
 use bytes::Bytes;
-use futures::{StreamExt as _, stream};
+use futures::{Stream, StreamExt as _, stream};
 use rollcall_archive::{Error, Location, Store, with_retries};
 use rollcall_replica::Directory;
 use rollcall_replica::archive::{Archived, Folder, Kind, ObjectId, OldFolder};
-use rollcall_replica::archiver::Seal;
+use rollcall_replica::archiver::{Catalog, Seal};
+use rollcall_replica::scan::Filter;
 use rollcall_shared::id::NodeId;
 use rollcall_storage::backup::{Backup, Reader, last_state_while};
 use rollcall_storage::{OpenError, Refused, recover};
@@ -19,7 +20,7 @@ use tokio::runtime::Runtime;
 use super::restore::{Uploads, choose_next_number, failure, install, lock_empty, open_store};
 use super::{DataError, Restored, RestoredArchive, move_aside};
 use crate::backend::folder::{DiskFolder, lock_folder};
-use crate::stored_backups;
+use crate::{export, stored_backups};
 
 /// An archive's location, for a caller that blocks.
 pub struct Source {
@@ -28,8 +29,13 @@ pub struct Source {
     runtime: Runtime,
 }
 
-/// A folder that has backups.
-pub struct Candidate(Seal);
+/// A sealed backup. An earlier one of its folder stands in for it if it lacks parts.
+#[derive(Clone, Copy)]
+pub struct Candidate {
+    seal: Seal,
+    /// If it was chosen by time, no backup after this one may stand in. In Unix milliseconds.
+    before_ms: Option<u64>,
+}
 
 /// A backup whose state has been read and verified.
 pub struct Loaded {
@@ -64,30 +70,52 @@ impl Source {
 
     /// The folders that have backups, the most recent first.
     pub fn candidates(&self) -> Result<Vec<Candidate>, DataError> {
-        Ok(self.wait(stored_backups::find(&self.store))?.into_iter().map(Candidate).collect())
+        let seals = self.wait(stored_backups::find(&self.store))?;
+        Ok(seals.into_iter().map(|seal| Candidate { seal, before_ms: None }).collect())
     }
 
-    /// Reads a folder's highest complete backup. The caller must report [`Loaded::passed_over`], which may be a loss.
+    /// The backups in a candidate's folder from the highest down, each with whether it is complete.
+    pub fn generations(&self, folder: &Candidate) -> Result<Vec<(Candidate, bool)>, DataError> {
+        let catalog = self.catalog(folder.seal)?;
+        let describe = |seal| (Candidate { seal, before_ms: None }, catalog.is_complete(seal));
+        Ok(catalog.seals().map(describe).collect())
+    }
+
+    /// The last backup in a candidate's folder that was captured no later than this Unix time.
+    pub fn before(&self, folder: &Candidate, time_ms: u64) -> Result<Option<Candidate>, DataError> {
+        let seal = last_before(self.catalog(folder.seal)?.seals(), time_ms);
+        Ok(seal.map(|seal| Candidate { seal, before_ms: Some(time_ms) }))
+    }
+
+    /// Reads a backup or its stand-in. The caller must report [`Loaded::passed_over`], which may be a loss.
     pub fn load(&self, candidate: &Candidate) -> Result<Loaded, DataError> {
-        let mut seal = candidate.0;
+        let mut seal = candidate.seal;
         for _ in 0..LOAD_ATTEMPTS {
             if let Some(loaded) = self.read_parts(seal)? {
                 return Ok(loaded);
             }
-            let Some(other) = self.newest(seal)?.filter(|other| *other != seal) else { break };
+
+            let catalog = self.catalog(seal)?;
+            let other = match candidate.before_ms {
+                Some(time_ms) => last_before(catalog.complete(), time_ms),
+                None => catalog.newest(),
+            };
+            let Some(other) = other.filter(|other| *other != seal) else { break };
             seal = other;
         }
         Err(self
             .unusable(seal, "a part of the backup is missing; stop its cluster if that is running"))
     }
 
-    /// Whether a running cluster has stored a later backup, after which it may sweep this one's objects.
+    /// Whether a running cluster has stored a later backup and does not keep this one, so that it may sweep its objects.
     pub fn is_replaced(&self, loaded: &Loaded) -> Result<bool, DataError> {
-        Ok(self.newest(loaded.seal)? > Some(loaded.seal))
+        let catalog = self.catalog(loaded.seal)?;
+        let is_kept = catalog.longest_keep_s() > 0 && catalog.is_complete(loaded.seal);
+        Ok(catalog.newest() > Some(loaded.seal) && !is_kept)
     }
 
-    fn newest(&self, seal: Seal) -> Result<Option<Seal>, DataError> {
-        Ok(self.wait(stored_backups::catalog(&self.store, seal.id.folder))?.newest())
+    fn catalog(&self, seal: Seal) -> Result<Catalog, DataError> {
+        self.wait(stored_backups::catalog(&self.store, seal.id.folder))
     }
 
     fn unusable(&self, seal: Seal, cause: impl fmt::Display) -> DataError {
@@ -113,7 +141,7 @@ impl Source {
 
     /// Why a folder's backup may not be the last state of the lost cluster.
     pub fn doubts(&self, candidate: &Candidate) -> Result<Vec<String>, DataError> {
-        let own = candidate.0.id.folder;
+        let own = candidate.seal.id.folder;
         let own_claims = self.claims(own)?;
         let mut doubts = Vec::new();
         if own_claims.iter().any(|(claim, _)| claim.round == u32::MAX) {
@@ -150,13 +178,8 @@ impl Source {
         loaded: &'a Loaded,
         mut target: Option<&'a mut Target>,
     ) -> impl Iterator<Item = Result<Option<String>, DataError>> {
-        let database = loaded.directory.database();
-        let largest = database.archived().map(|stub| stub.size()).fold(1, u64::max);
-        let at_once = (READ_BYTES / largest).clamp(1, READS) as usize;
-        let read =
-            move |stub: Archived| async move { (self.read(&stub.id().to_string()).await, stub) };
-        let mut reads =
-            Box::pin(stream::iter(database.archived()).map(read).buffer_unordered(at_once));
+        let reads = self.reads(loaded.directory.database().archived());
+        let mut reads = Box::pin(reads.buffer_unordered(loaded.reads_at_once()));
 
         std::iter::from_fn(move || self.runtime.block_on(reads.next())).map(move |(read, stub)| {
             let defect = match read.map_err(|error| failure(&self.location, error))? {
@@ -173,6 +196,37 @@ impl Source {
             };
             Ok(Some(format!("object {} of room {:?} is {defect}", stub.id(), stub.room.as_str())))
         })
+    }
+
+    /// Passes an export to `write` in chunks, and reads only the objects that `filter` selects.
+    pub fn export(
+        &self,
+        loaded: &Loaded,
+        filter: &Filter,
+        mut write: impl FnMut(&str) -> Result<(), String>,
+    ) -> Result<(), String> {
+        let database = loaded.directory.database();
+        let stubs = database.scan(filter).filter_map(|part| part.object().cloned());
+        let mut reads = Box::pin(self.reads(stubs).buffered(loaded.reads_at_once()));
+
+        let read = |_: &Archived| {
+            let (read, stub) = self.runtime.block_on(reads.next()).expect("both scans are equal");
+            let bytes = read.map_err(|error| failure(&self.location, error).to_string())?;
+            let room = stub.room.as_str();
+            bytes
+                .map(Vec::from)
+                .ok_or_else(|| format!("object {} of room {room:?} is missing", stub.id()))
+        };
+        let end = export::encode_state("the backup", database, filter, read, &mut write)?;
+        write(&end)
+    }
+
+    fn reads(
+        &self,
+        stubs: impl Iterator<Item = Archived>,
+    ) -> impl Stream<Item = impl Future<Output = (Result<Option<Bytes>, Error>, Archived)>> {
+        stream::iter(stubs)
+            .map(move |stub| async move { (self.read(&stub.id().to_string()).await, stub) })
     }
 
     /// `None` if the object does not exist. Some storage refuses the read of such an object, so a listing decides.
@@ -195,16 +249,28 @@ impl Source {
 impl Candidate {
     #[must_use]
     pub fn folder(&self) -> String {
-        self.0.id.folder.to_string()
+        self.seal.id.folder.to_string()
     }
 
     #[must_use]
     pub const fn taken_at_ms(&self) -> u64 {
-        self.0.id.taken_at_ms
+        self.seal.id.taken_at_ms
+    }
+
+    /// The name of the seal at the archive's location.
+    #[must_use]
+    pub fn name(&self) -> String {
+        self.seal.name()
     }
 }
 
 impl Loaded {
+    fn reads_at_once(&self) -> usize {
+        let largest =
+            self.directory.database().archived().map(|stub| stub.size()).fold(1, u64::max);
+        (READ_BYTES / largest).clamp(1, READS) as usize
+    }
+
     /// The folders that the backup's cluster has come from, the most recent first. One that a restore left behind has the
     /// date of the restored backup, in Unix milliseconds.
     pub fn ancestors(&self) -> impl Iterator<Item = (String, Option<u64>)> {
@@ -226,9 +292,9 @@ impl Loaded {
         }
     }
 
-    /// A warning if the folder's highest seal lacks parts, so that this backup is an earlier one.
+    /// A warning if the candidate lacks parts, so that this backup is an earlier one.
     #[must_use]
-    pub fn passed_over(&self, Candidate(highest): &Candidate) -> Option<String> {
+    pub fn passed_over(&self, Candidate { seal: highest, .. }: &Candidate) -> Option<String> {
         let later_s = highest.id.taken_at_ms.saturating_sub(self.seal.id.taken_at_ms) / 1000;
         (self.seal < *highest).then(|| {
             format!(
@@ -268,6 +334,12 @@ impl Target {
         }
         install(&self.locked, &head, directory, self.location, self.uploads)
     }
+}
+
+/// The date decides before the index, so that a wrong clock's backups do not hide the others.
+fn last_before(seals: impl Iterator<Item = Seal>, time_ms: u64) -> Option<Seal> {
+    let earlier = seals.filter(|seal| seal.id.taken_at_ms <= time_ms);
+    earlier.max_by_key(|seal| (seal.id.taken_at_ms, *seal))
 }
 
 /// Locks the data directory of a server that has refused to start beside backups, and returns whether it has a log. It

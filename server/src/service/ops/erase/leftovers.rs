@@ -1,10 +1,14 @@
 //! Names the places in this deployment that keep erased data for longer than `erase_within_s`.
 
+use std::time::Duration;
+
 use futures::future::join_all;
+use rollcall_io::units::Unit;
 use rollcall_replica::Database;
 use rollcall_shared::id::Revision;
 
 use super::tally::Tally;
+use crate::archive::Folders;
 use crate::service::Service;
 use crate::service::audit::Auditor;
 use crate::service::survey::{Query, Reach};
@@ -29,7 +33,41 @@ pub(super) async fn report(service: &Service, start: Revision, tally: &Tally) {
         );
     }
     report_servers(service, tally).await;
+    report_backups(service, &database, tally).await;
     report_archive(service, &database, tally).await;
+}
+
+/// The folder's records count too, because the leader's settings may differ from this server's.
+async fn report_backups(service: &Service, database: &Database, tally: &Tally) {
+    let tuning = &service.context.config.tuning;
+    let folders = Folders::within(LISTING_TIMEOUT, &service.context);
+    let catalog = match database.archive_status().folder {
+        Some(folder) if service.context.config.archive().is_some() => folders.catalog(folder).await,
+        _ => return,
+    };
+
+    let recorded_s = catalog.as_ref().map_or(0, |catalog| catalog.longest_keep_s());
+    let keep_s = u64::from(recorded_s.max(tuning.backup_keep_s.unwrap_or(0)));
+    tally.totals().erase_within_s += keep_s;
+    let within = Unit::Seconds.format(tuning.erase_within_s + keep_s);
+
+    if keep_s > 0 {
+        tally.warn(format!(
+            "periodic backups keep the data for up to {within}, because of backup_keep_s; `rollcall export \
+             --backup LOCATION --before TIME` can bring it back"
+        ));
+    }
+    if tuning.backup_every_s.is_none() {
+        return;
+    }
+    if catalog.is_err() {
+        tally.warn("cannot list the periodic backups, so they may keep the data for longer");
+    } else if keep_s == 0 {
+        tally.warn(format!(
+            "without backup_keep_s, the next periodic backup replaces the last one with this data, within \
+             {within} and possibly at once; only an earlier backup file or export can undo the erasure"
+        ));
+    }
 }
 
 async fn report_servers(service: &Service, tally: &Tally) {
@@ -52,7 +90,8 @@ async fn report_archive(service: &Service, database: &Database, tally: &Tally) {
     let found = join_all(old.iter().map(|old| auditor.has_folder(old.folder))).await;
     for (old, _) in old.iter().zip(found).filter(|(_, exists)| *exists != Ok(false)) {
         tally.warn(format!(
-            "the archive's old folder {} keeps its copy; delete it once `rollcall status` allows that",
+            "the archive's old folder {} keeps its copy and its backups, which never expire; delete it once \
+             `rollcall status` allows that",
             old.folder
         ));
     }
@@ -94,3 +133,5 @@ impl Service {
         found
     }
 }
+
+const LISTING_TIMEOUT: Duration = Duration::from_secs(5);

@@ -71,7 +71,7 @@ impl World {
     /// Requires that everything that is removed by now leaves the storage in time. No write may be waiting.
     pub(super) fn check_erasure(&mut self) -> Outcome {
         let (retained, orphans) = (self.retained()?, self.orphans());
-        self.run_for(ERASE_WITHIN_MS)?;
+        self.run_for(ERASE_WITHIN_MS + self.keep_ms())?;
         if let Some(id) = self.orphans().iter().find(|id| orphans.contains(id)) {
             return Err(self.failure("unreferenced objects disappear", format!("{id} remains")));
         }

@@ -9,8 +9,9 @@ use rollcall_replica::Directory;
 use rollcall_replica::archive::{Folder, ObjectId};
 use rollcall_replica::archiver::{BackupTask, Catalog, Reply, Seal, Task};
 use rollcall_replica::consensus::ids::{ClusterId, Index};
-use rollcall_storage::backup::{self, Backup};
+use rollcall_storage::backup::{self, Backup, ObjectLister};
 
+use super::kept::Kept;
 use super::storage::LATE_MS;
 use super::{ERASE_WITHIN_MS, World};
 use crate::sim::{Failure, Outcome};
@@ -33,7 +34,7 @@ pub(super) struct Periodic {
 
 impl Periodic {
     pub(super) fn of(seed: u64) -> Option<Self> {
-        (seed % 7 == 2).then(Self::default)
+        (seed % 7 == 2 || Kept::of(seed).is_some()).then(Self::default)
     }
 }
 
@@ -59,6 +60,7 @@ impl World {
             periodic.newest.clear();
             periodic.floor.clear();
         }
+        self.kept.iter_mut().for_each(Kept::forget);
     }
 
     /// Asks the newest archiver for a final backup, after which the run goes on, or changes its memory's shortage.
@@ -116,6 +118,12 @@ impl World {
 
     /// A copy has the state that the archiver's own server has applied, which may be outdated.
     pub(super) fn execute_for_backup(&mut self, task: BackupTask, term: Option<u64>) -> Reply {
+        if let BackupTask::List(folder) = task
+            && self.kept.is_some()
+        {
+            return Reply::Backups(self.list_partly(folder));
+        }
+
         let Some((term, process)) = term.and_then(|term| self.archivers.get_key_value(&term))
         else {
             return Reply::Failed;
@@ -134,7 +142,7 @@ impl World {
 
     /// Checks the backups after the object `changed` was stored or deleted.
     pub(super) fn check_newest_backup(&mut self, changed: &str) -> Outcome {
-        let Some(mut periodic) = self.periodic.take() else { return Ok(()) };
+        let Some(periodic) = &self.periodic else { return Ok(()) };
         if let Some((folder, _)) = changed.split_once("/backups/") {
             let folder = Folder::parse(folder).expect("a backup is in a folder");
             let newest = Catalog::of(folder, names(&self.objects, folder)).newest();
@@ -142,20 +150,16 @@ impl World {
             if newest < periodic.floor.get(&folder).copied() || ObjectId::parse(changed).is_some() {
                 return Err(self.failure(RESTORES, format!("{changed} was deleted or is misnamed")));
             }
-            if newest.is_none() {
-                periodic.newest.remove(&folder);
+            if newest == previous {
+                return Ok(());
             }
-            if let Some(seal) = newest
-                && newest != previous
-            {
-                let term = periodic.copies.get(&(seal.id.taken_at_ms, seal.id.index));
-                if term == self.archivers.keys().next_back() {
-                    periodic.floor.insert(folder, seal);
-                }
-                let state =
-                    self.restore_whole(seal, &periodic.captured[&(folder, seal.id.index)])?;
-                periodic.newest.insert(folder, (seal, state));
-            }
+
+            let floor = newest.filter(|seal| self.is_of_current_term(*seal));
+            let state = newest.map(|seal| self.restore_whole(seal)).transpose()?;
+            let periodic = self.periodic.as_mut().expect("the run has backups");
+            periodic.floor.extend(floor.map(|seal| (folder, seal)));
+            periodic.newest.remove(&folder);
+            periodic.newest.extend(newest.zip(state).map(|newest| (folder, newest)));
         } else if !self.objects.contains_key(changed) {
             let id = ObjectId::parse(changed);
             let mut stubs =
@@ -164,11 +168,17 @@ impl World {
                 return Err(self.failure(RESTORES, format!("its object {changed} was deleted")));
             }
         }
-        self.periodic = Some(periodic);
         Ok(())
     }
 
-    fn restore_whole(&self, seal: Seal, expected: &Directory) -> Result<Directory, Failure> {
+    pub(super) fn is_of_current_term(&self, Seal { id, .. }: Seal) -> bool {
+        let periodic = self.periodic.as_ref().expect("the run has backups");
+        periodic.copies.get(&(id.taken_at_ms, id.index)) == self.archivers.keys().next_back()
+    }
+
+    pub(super) fn restore_whole(&self, seal: Seal) -> Result<Directory, Failure> {
+        let periodic = self.periodic.as_ref().expect("the run has backups");
+        let expected = &periodic.captured[&(seal.id.folder, seal.id.index)];
         let failure = |what: &str| self.failure(RESTORES, format!("{}: {what}", seal.name()));
         let parts: Vec<_> = seal.part_names().map(|name| &self.objects[&name][..]).collect();
         let (_, state) =
@@ -203,13 +213,16 @@ impl World {
             return Err(self.failure("the newest backup is recent", format!("{newest:?}")));
         }
 
+        if self.kept.is_some() {
+            return self.check_no_overdue_file();
+        }
         self.require("replaced backups and abandoned parts disappear", |world| {
             let seal = world.current_backups().newest().expect("a backup stays");
             names(&world.objects, seal.id.folder).count() == seal.part_names().count() + 1
         })
     }
 
-    fn current_backups(&self) -> Catalog {
+    pub(super) fn current_backups(&self) -> Catalog {
         let folder = self.database().archive_status().folder;
         folder.map(|folder| Catalog::of(folder, names(&self.objects, folder))).unwrap_or_default()
     }
@@ -236,6 +249,11 @@ pub(super) fn execute(
             Reply::Captured(backup::capture(now_ms, &head, state.clone(), PART_BYTES, || {}))
         }
         BackupTask::List(folder) => Reply::Backups(Catalog::of(folder, names(objects, folder))),
+        BackupTask::ReadObjects(seal) => {
+            let mut lister = ObjectLister::new("backup");
+            let read = seal.part_names().try_for_each(|name| lister.push(objects.get(&name)?).ok());
+            read.and_then(|()| lister.finish().ok()).map_or(Reply::Failed, Reply::Listed)
+        }
         BackupTask::ListClaims(folder) => {
             let claims = objects.keys().filter(|name| name.ends_with(".marker"));
             Reply::Listed(

@@ -47,6 +47,7 @@ impl World {
     pub(super) fn start_archiver(&mut self, host: Option<Term>) {
         let archiver = Archiver::new(self.random.any(), Duration::from_millis(ERASE_WITHIN_MS));
         let archiver = archiver.with_backups(self.next_backup_interval());
+        let archiver = archiver.with_retention(self.next_retention());
         let directory = self.log.actual.clone();
         self.scheduled += 1;
         let process = Process {
@@ -215,10 +216,13 @@ impl World {
                 let is_truncated = is_part && !self.objects.contains_key(&name) && self.fails(50);
                 let stored = if is_truncated { Vec::new() } else { bytes.clone() };
                 let previous = self.objects.insert(name.clone(), stored);
-                if previous.is_some_and(|old| old != bytes && !(is_part && old.is_empty())) {
+                let is_repair =
+                    |old: &[u8]| is_part && old.is_empty() || name.ends_with(".objects");
+                if previous.is_some_and(|old| old != bytes && !is_repair(&old)) {
                     return Err(self.failure(OBJECTS, format!("{name} was overwritten")));
                 }
                 self.check_newest_backup(&name)?;
+                self.check_kept_backups(&name)?;
                 Reply::Done
             }
             Task::Delete(name) => {
@@ -229,6 +233,7 @@ impl World {
                     self.check_unreferenced(&name)?;
                 }
                 self.check_newest_backup(&name)?;
+                self.check_kept_backups(&name)?;
                 Reply::Done
             }
             Task::List(folder) => {

@@ -1,9 +1,13 @@
 //! When periodic backups are taken, given up and deleted.
 
+mod kept;
+
 use std::collections::BTreeSet;
 
 use super::*;
 use crate::archiver::{BackupTask, Capture, Catalog, Seal, Servers};
+use crate::clock::Date;
+use crate::consensus::ids::Index;
 
 /// Backups every ten seconds. Sweeps are ten seconds apart too, and so is a term's first deletion from its start.
 struct Site {
@@ -16,35 +20,62 @@ struct Site {
     hanging: Vec<Task>,
     /// Each copy of the state holds a clone.
     copies: Arc<()>,
+    /// The requests that fail.
+    refuses: fn(&Task) -> bool,
+    /// The settings of the next term.
+    keep_s: Option<u32>,
+    erase_within: Duration,
+    /// How far the wall clock is ahead.
+    skew_ms: i64,
+    /// The objects of each readable backup.
+    captured: BTreeMap<Index, Vec<ObjectId>>,
+    /// After this many listings of the backups, one omits these names.
+    omission: Option<(usize, BTreeSet<String>)>,
 }
 
 impl Site {
     /// The first backup is complete.
     fn new() -> Self {
-        let mut site = Self {
-            rig: Rig::new(archived(1000)),
-            uploaded: 0,
-            capacity: usize::MAX,
-            hangs: |_| false,
-            hanging: Vec::new(),
-            copies: Arc::default(),
-        };
+        let mut site = Self::with(Rig::new(archived(1000)));
         site.elect();
         site.run(2);
         assert_eq!(site.uploaded, PARTS);
         site
     }
 
+    fn with(rig: Rig) -> Self {
+        Self {
+            rig,
+            uploaded: 0,
+            capacity: usize::MAX,
+            hangs: |_| false,
+            hanging: Vec::new(),
+            copies: Arc::default(),
+            refuses: |_| false,
+            keep_s: None,
+            erase_within: Duration::from_secs(40),
+            skew_ms: 0,
+            captured: BTreeMap::new(),
+            omission: None,
+        }
+    }
+
+    fn wall_ms(&self) -> u64 {
+        self.rig.app.now_ms.saturating_add_signed(self.skew_ms)
+    }
+
     /// Starts a new term, and returns the previous archiver.
     fn elect(&mut self) -> Archiver {
-        let archiver = Archiver::new(self.rig.app.now_ms << 20, Duration::from_secs(40));
-        let archiver = archiver.with_backups(Some(Duration::from_secs(10)));
+        let archiver = Archiver::new(self.rig.app.now_ms << 20, self.erase_within);
+        let archiver =
+            archiver.with_backups(Some(Duration::from_secs(10))).with_retention(self.keep_s);
         std::mem::replace(&mut self.rig.archiver, archiver)
     }
 
     fn run(&mut self, seconds: u64) {
         for _ in 0..seconds {
             self.rig.app.wait(1000);
+            self.rig.archiver.set_date(Date::exact(self.wall_ms()));
             while let Some((id, task)) =
                 self.rig.archiver.poll(self.rig.app.now_ms, self.rig.app.database())
             {
@@ -60,19 +91,31 @@ impl Site {
 
     fn execute(&mut self, task: Task) -> Reply {
         match task {
+            task if (self.refuses)(&task) => Reply::Failed,
             Task::Backup(BackupTask::Capture) => {
                 let directory = &self.rig.app.directory;
+                let objects = directory.database().archived().map(|stub| stub.id());
+                self.captured.insert(directory.applied(), objects.collect());
                 let copy = Arc::clone(&self.copies);
                 let parts = (0..PARTS).map(move |_| vec![Arc::strong_count(&copy) as u8]);
                 Reply::Captured(Box::new(Capture {
                     index: directory.applied(),
-                    taken_at_ms: self.rig.app.now_ms,
+                    taken_at_ms: self.wall_ms(),
                     database: directory.database().clone(),
                     last_change: directory.last_change(),
                     parts: Box::new(parts),
                 }))
             }
-            Task::Backup(BackupTask::List(_)) => Reply::Backups(self.catalog()),
+            Task::Backup(BackupTask::List(folder)) => {
+                let omitted = self.omission.take_if(|(listings, _)| *listings == 0);
+                self.omission.iter_mut().for_each(|(listings, _)| *listings -= 1);
+                let (_, omitted) = omitted.unwrap_or_default();
+                let names = self.rig.objects.keys().filter(|name| !omitted.contains(*name));
+                Reply::Backups(Catalog::of(folder, names))
+            }
+            Task::Backup(BackupTask::ReadObjects(seal)) => {
+                self.captured.get(&seal.id.index).cloned().map_or(Reply::Failed, Reply::Listed)
+            }
             Task::Backup(BackupTask::ListClaims(_)) => {
                 let ids = self.rig.objects.keys().filter_map(|name| ObjectId::parse(name));
                 Reply::Listed(ids.filter(|id| id.is_claim()).collect())
