@@ -219,7 +219,7 @@ fn log(context: &Context, notice: &Notice) {
             "archive",
             "kept",
             seal = seal.name(),
-            "cannot read a kept backup or its object list, so sweeps delete nothing; recover its files, or delete its seal"
+            "cannot read a kept backup or its object list, so sweeps delete nothing; if this repeats while the storage works, recover its files or delete its seal"
         ),
         Notice::BackupUnchanged(..) => {}
         // The failure is logged once it is confirmed.

@@ -42,7 +42,7 @@ pub(crate) struct DescribedOld {
     /// `None` without a backup's date, or if the storage has not told.
     written_after_backup: Option<bool>,
     has_backups: bool,
-    /// Whether the folder must stay until the current one has a backup, and keeps none that needs an old folder.
+    /// Whether the folder must stay because the current one has no backup, or one that needs it.
     awaits_backup: bool,
 }
 

@@ -132,9 +132,10 @@ async fn an_earlier_backup_outlasts_sweeps_a_lost_list_and_an_outdated_configura
     wait_for_backup(&server).await;
     fill(&server, 30).await;
     wait_for_backup(&server).await;
-    let time = newest_time(&site).await;
     let old = folder(&server).await;
     stop(server).await;
+    // Few backups follow this one, so it and its predecessor stay among the newest 12.
+    let time = newest_time(&site).await;
 
     let mut lists = files(&site.path("archive"));
     lists.retain(|file| file.extension().is_some_and(|extension| extension == "objects"));

@@ -94,7 +94,7 @@ impl Generations {
         let mut later_ms = None;
 
         for seal in catalog.seals() {
-            // Without a record, the seal may be late, and only it dates the previous backup's replacement.
+            // An unrecorded seal may be late, and alone dates the previous backup's replacement.
             let is_recorded = records.contains_key(&seal.id);
             let taken_ms = seal.id.taken_at_ms;
             let is_surplus = self.timers.get(&seal.id).is_some_and(|timer| {
@@ -152,7 +152,7 @@ fn remaining_ms(
         return due_ms - now_ms;
     }
 
-    // The cluster was down, or the clock has jumped. Counting from a capture lets short terms add up.
+    // An outage, or a jump of the clock. Counting from a capture lets short terms add up.
     let resumed_ms = first_since(due_ms);
     (resumed_ms - due_ms).min(keep_ms).saturating_sub(now_ms - resumed_ms)
 }

@@ -1,7 +1,7 @@
-//! Finds the objects that kept backups name, before a sweep deletes (A27), and encodes the lists of them.
+//! Finds the objects that kept backups name, before a sweep deletes (A27), and encodes their lists.
 //!
-//! A list has a round and a number for each object in the backup's own folder, and then a CRC-32 of its
-//! name and these bytes. All are little-endian. Later releases must be able to read it.
+//! A list has a round and a number for each object in the backup's own folder, and then a CRC-32 of
+//! its name and these bytes. All are little-endian. Later releases must be able to read it.
 
 use std::collections::{BTreeMap, BTreeSet};
 

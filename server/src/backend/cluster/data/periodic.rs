@@ -107,7 +107,7 @@ impl Source {
             .unusable(seal, "a part of the backup is missing; stop its cluster if that is running"))
     }
 
-    /// Whether a running cluster has stored a later backup and does not keep this one, so that it may sweep its objects.
+    /// Whether a running cluster has replaced this backup without keeping it, and may sweep it.
     pub fn is_replaced(&self, loaded: &Loaded) -> Result<bool, DataError> {
         let catalog = self.catalog(loaded.seal)?;
         let is_kept = catalog.longest_keep_s() > 0 && catalog.is_complete(loaded.seal);

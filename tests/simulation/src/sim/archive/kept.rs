@@ -1,4 +1,4 @@
-//! Kept backups. Every complete one must restore whole, and none may go before it has expired or another covers it.
+//! Kept backups. Every complete one must restore whole, and stay until it expires or is thinned.
 //!
 //! Some leaders lack the setting, lists get lost or damaged, and listings omit files.
 
@@ -95,7 +95,7 @@ impl World {
         Ok(())
     }
 
-    /// Requires of healthy storage that every file is of a backup that was the newest within the retention.
+    /// Requires that every file is of a backup that was the newest within the retention.
     pub(super) fn check_no_overdue_file(&self) -> Outcome {
         let kept = self.kept.as_ref().expect("the run keeps backups");
         let folder = self.database().archive_status().folder.expect("there is a backup");
