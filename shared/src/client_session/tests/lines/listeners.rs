@@ -4,20 +4,24 @@ use super::*;
 
 /// Subscribers on a healthy line with a round trip of 40 ms, over WebSocket.
 fn listeners(size: u64) -> impl Iterator<Item = Network> {
-    listeners_with(size, None)
+    listeners_with(size, Transport::WebSocket, None)
 }
 
 /// The same with a heartbeat of 25 s.
 fn slow_listeners(size: u64) -> impl Iterator<Item = Network> {
-    listeners_with(size, Some(25_000))
+    listeners_with(size, Transport::WebSocket, Some(25_000))
 }
 
-fn listeners_with(size: u64, heartbeat_ms: Option<u64>) -> impl Iterator<Item = Network> {
+fn listeners_with(
+    size: u64,
+    transport: Transport,
+    heartbeat_ms: Option<u64>,
+) -> impl Iterator<Item = Network> {
     let mut line = line("congested");
     line.queue_ms = 0;
     line.heartbeat_ms = heartbeat_ms;
     (0..seeds()).map(move |seed| {
-        let mut network = Network::new(&line, Transport::WebSocket, size, seed);
+        let mut network = Network::new(&line, transport, size, seed);
         network.rig.watch("a");
         network.finish(1);
         network
@@ -139,6 +143,18 @@ fn a_slow_listener_replaces_its_only_connection_soon_after_its_heartbeat() {
         network.silence_primary();
         let pause_ms = delivery_ms(&mut network, 20);
         assert!((25_000..=27_400).contains(&pause_ms), "{}: {pause_ms} ms", network.name);
+    }
+}
+
+/// The manual recommends this grace period for slow clients without a standby.
+#[test]
+fn a_slow_polling_listener_leaves_a_frozen_server_within_35_seconds() {
+    for mut network in listeners_with(3, Transport::Polling, Some(25_000)) {
+        assert!(!network.has_standby(), "{}", network.name);
+        network.freeze_primary();
+
+        let pause_ms = delivery_ms(&mut network, 20);
+        assert!((25_000..35_000).contains(&pause_ms), "{}: {pause_ms} ms", network.name);
     }
 }
 
