@@ -188,6 +188,17 @@ final Tests connectionTests = {
     },
   ),
 
+  'wake gives up a hanging token callback': simulated(
+    getToken: _tokens([() => Completer<String>().future, () => 't2']),
+    (world) async {
+      await world.elapse(1000);
+      world.client.wake();
+
+      expect((await world.attempt()).open().payload['token'], 't2');
+      expect(world.nowMs <= 3200, true);
+    },
+  ),
+
   'two refused tokens at the start end the client': simulated(getToken: () => 'bad', (world) async {
     final call = outcomeOf(world.client.join('hall'));
     for (var refusals = 0; refusals < 2; refusals++) {

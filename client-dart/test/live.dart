@@ -1,9 +1,15 @@
 // Runs every call against a real server without authentication: `dart test/live.dart URL`.
 
 import 'dart:async';
+import 'dart:io';
 import 'dart:typed_data';
 
 import '../lib/rollcall.dart';
+import '../lib/src/call.dart';
+import '../lib/src/servers.dart';
+import '../lib/src/session.dart';
+import '../lib/src/tokens.dart';
+import '../lib/src/transport.dart';
 import 'check.dart';
 
 Future<void> main(List<String> arguments) async {
@@ -18,6 +24,7 @@ Future<void> main(List<String> arguments) async {
     'messages and history': () => _messages(phone, laptop),
     'shared registrations': () => _sharing(phone),
     'bad input': () => _badInput(phone),
+    'a slower heartbeat': () => _slowerHeartbeat(arguments),
     'closing': () => _closing(phone, laptop),
   });
 }
@@ -128,6 +135,22 @@ Future<void> _badInput(Rollcall client) async {
   expect(await Future.wait(invalid.map(outcomeOf)), [for (final _ in invalid) 'invalid_argument']);
   expect(await outcomeOf(room.send('x' * 300000)), 'too_large');
   await room.send('the room still works');
+}
+
+/// The server must allow 90 s, and its own interval must be shorter.
+Future<void> _slowerHeartbeat(List<String> servers) async {
+  final session = Session(
+    (url, listener) => WebSocketTransport(url, listener, HttpClient.new),
+    Servers(servers),
+    Tokens(null),
+    device: 'watch',
+    timeout: const Duration(minutes: 1),
+    heartbeat: const Duration(seconds: 90),
+  );
+
+  await session.call(Kind.ping, {}, (_) {});
+  expect(session.link.welcome!['heartbeat_ms'], 90000);
+  await session.close();
 }
 
 /// The program then exits only if no socket or timer is left.

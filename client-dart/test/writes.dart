@@ -199,6 +199,23 @@ final Tests writeTests = {
     expect([await outcomeOf(room.send('a')), peer.types], ['forbidden', <String>[]]);
   }),
 
+  'the end of a room keeps what connectUser has registered': simulated((world) async {
+    final room = await world.join();
+    final peer = world.peer;
+    world.client.connectUser('hall/ann').ignore();
+    await peer.reply(peer.take('ConnectUser'), 'Connected');
+    await room.leave();
+    peer.take('Unsubscribe');
+
+    final join = outcomeOf(world.client.join('hall', name: 'ann'));
+    await peer.reply(peer.take('ConnectUser'), 'Connected');
+    await peer.refuse(peer.take('Subscribe'), 'forbidden');
+    expect([await join, peer.types], ['forbidden', <String>[]]);
+
+    world.client.close().ignore();
+    expect(peer.types, ['DisconnectUser']);
+  }),
+
   'a transient message is never repeated or queued': simulated((world) async {
     final room = await world.join();
     final transmitted = room.sendTransient('a');

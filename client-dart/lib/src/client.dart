@@ -109,25 +109,11 @@ final class Rollcall {
   ///
   /// The address is optional, and [ip] may be `observed`. The client restores the registration
   /// after an outage, and undoes a call that has timed out.
-  Future<int> connectUser(
-    String username, {
-    Map<String, Object?>? meta,
-    String? ip,
-    int? port,
-  }) async {
-    _session.checkOpen();
-    return _session.registrations.register(username, {'meta': ?meta, 'ip': ?ip, 'port': ?port});
-  }
+  Future<int> connectUser(String username, {Map<String, Object?>? meta, String? ip, int? port}) =>
+      _session.connectUser(username, {'meta': ?meta, 'ip': ?ip, 'port': ?port});
 
-  /// Ends a registration. If the call times out, the client completes it later.
-  Future<void> disconnectUser(String username) async {
-    _session.checkOpen();
-    final done = _session.registrations.unregister(username);
-    for (final feed in _session.roomsOf(username)) {
-      feed.close(left, isRequested: true);
-    }
-    return done;
-  }
+  /// Ends a registration and its rooms. If the call times out, the client completes it later.
+  Future<void> disconnectUser(String username) => _session.disconnectUser(username);
 
   /// Looks up 1 to 1,000 [usernames].
   Future<Lookup> getUserAddress(Iterable<String> usernames) => _session.call(

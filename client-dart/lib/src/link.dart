@@ -46,6 +46,7 @@ final class Link implements ConnectionListener {
   final Set<Completer<void>> _renewals = {};
   Connection? _connection;
   Timer? _attempt;
+  Timer? _tokenDeadline;
   Timer? _renewal;
   Timer? _stable;
   Json? _welcome;
@@ -77,6 +78,9 @@ final class Link implements ConnectionListener {
     } else if (_attempt!.isActive) {
       _attempt!.cancel();
       _attempt = Timer(Duration.zero, _connect);
+    } else {
+      // The token callback's request may have gone out on the previous network.
+      _tokenDeadline ??= Timer(probeTimeout, () => _tokens.abort(_tokenOverdue));
     }
   }
 
@@ -174,6 +178,9 @@ final class Link implements ConnectionListener {
     } on RollcallException catch (error) {
       if (!_isStopped) _retry(error);
       return;
+    } finally {
+      _tokenDeadline?.cancel();
+      _tokenDeadline = null;
     }
     if (_isStopped) return;
 
@@ -255,6 +262,7 @@ final class Link implements ConnectionListener {
 }
 
 const _goingAway = RollcallException(ErrorCode.unreachable, 'the server is shutting down');
+const _tokenOverdue = RollcallException(ErrorCode.unauthenticated, 'getToken hangs after wake()');
 const _openTimeout = Duration(seconds: 5);
 const _spareTimeout = Duration(seconds: 2);
 const _stableAfter = Duration(seconds: 5);

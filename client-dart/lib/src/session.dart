@@ -42,6 +42,9 @@ final class Session implements LinkListener {
   final EventQueue events = EventQueue();
   final Set<Feed> _feeds = {};
   final Map<int, Feed> _subscriptions = {};
+
+  /// The successful and pending `connectUser` calls by username. No room's end undoes them.
+  final Map<String, Set<Object>> _claims = {};
   Future<void>? _closing;
   RollcallException? _end;
 
@@ -56,6 +59,33 @@ final class Session implements LinkListener {
     return calls.add(Call(kind, () => payload, read, username: username));
   }
 
+  Future<int> connectUser(String username, Json fields) async {
+    checkOpen();
+    final claim = Object();
+    final claims = _claims.putIfAbsent(username, () => {})..add(claim);
+
+    try {
+      return await registrations.register(username, fields);
+    } on RollcallException {
+      claims.remove(claim);
+      if (_claims[username]?.isEmpty ?? false) {
+        _claims.remove(username);
+        _release(username).ignore();
+      }
+      rethrow;
+    }
+  }
+
+  Future<void> disconnectUser(String username) async {
+    checkOpen();
+    _claims.remove(username);
+    final done = registrations.unregister(username);
+    for (final feed in roomsOf(username)) {
+      feed.close(_left, isRequested: true);
+    }
+    return done;
+  }
+
   Feed createFeed(Json filter, [Membership? membership]) {
     checkOpen();
     final feed = Feed(calls, filter, _handleFeedChange, membership);
@@ -67,12 +97,12 @@ final class Session implements LinkListener {
   List<Feed> roomsOf(String username) =>
       _feeds.where((feed) => feed.membership?.username == username).toList();
 
-  /// Ends a room's feed, and its registration unless another handle needs it.
+  /// Ends a room's feed, and its registration unless another handle or `connectUser` needs it.
   Future<void> leave(Feed feed) async {
     final username = feed.membership!.username;
     if (!_feeds.remove(feed)) return;
 
-    feed.close(left, isRequested: true);
+    feed.close(_left, isRequested: true);
     await _release(username);
   }
 
@@ -129,6 +159,7 @@ final class Session implements LinkListener {
   Future<void> _close() async {
     if (_end != null) return;
     _end = _closed;
+    _claims.clear();
     for (final feed in _feeds.toList()) {
       feed.close(_closed, isRequested: true);
     }
@@ -144,7 +175,8 @@ final class Session implements LinkListener {
   }
 
   Future<void> _release(String username) async {
-    if (roomsOf(username).isNotEmpty || !registrations.isWanted(username)) return;
+    final isNeeded = _claims.containsKey(username) || roomsOf(username).isNotEmpty;
+    if (isNeeded || !registrations.isWanted(username)) return;
     await registrations.unregister(username);
   }
 
@@ -157,6 +189,7 @@ final class Session implements LinkListener {
   }
 
   void _handleLostName(String username, RollcallException cause) {
+    _claims.remove(username);
     for (final feed in roomsOf(username)) {
       feed.close(cause);
     }
@@ -164,7 +197,7 @@ final class Session implements LinkListener {
   }
 }
 
-const left = RollcallException(ErrorCode.notOwner, 'the room was left; join it again');
+const _left = RollcallException(ErrorCode.notOwner, 'the room was left; join it again');
 const _closed = RollcallException(ErrorCode.closed, 'the client is closed');
 const _replaced = RollcallException(ErrorCode.notOwner, 'another session took this device over');
 const _goodbyeTimeout = Duration(seconds: 2);

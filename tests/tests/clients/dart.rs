@@ -21,7 +21,8 @@ async fn the_package_passes_its_tests_in_simulated_time() {
 
 #[tokio::test]
 async fn every_call_of_the_package_works_on_a_server() {
-    let server = Server::with_long_timeouts();
+    let flags = ["--heartbeat-ms=60000", "--max-heartbeat-ms=120000", "--first-message-ms=120000"];
+    let server = Server::with(&flags);
     run(dart().args([format!("{PACKAGE}/test/live.dart"), server.url()])).await;
 }
 
