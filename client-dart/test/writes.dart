@@ -124,7 +124,7 @@ final Tests writeTests = {
     final request = world.peer.take('ConnectUser');
     await world.peer.drop();
     await world.elapse(15000);
-    expect(await call, 'unreachable');
+    expect(await call, 'timeout');
 
     final peer = await world.accept();
     expect(peer.take('ConnectUser'), request);

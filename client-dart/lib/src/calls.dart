@@ -151,6 +151,9 @@ final class Calls {
       final message = 'no response in ${_timeout.inMilliseconds} ms';
       return call.refusal ?? RollcallException(ErrorCode.timeout, message);
     }
+    if (call.kind.isWrite && call.isUncertain) {
+      return RollcallException(ErrorCode.timeout, 'sent, but not answered; ${_lastLoss.message}');
+    }
     if (_lastLoss.code != ErrorCode.timeout) return _lastLoss;
     return RollcallException(ErrorCode.unreachable, _lastLoss.message);
   }
