@@ -37,6 +37,8 @@ fn main() -> ExitCode {
     allocator::avoid_huge_pages();
     #[cfg(target_os = "linux")]
     rollcall_server::memory::Allocator::declare(allocator::live_bytes, allocator::release);
+    #[cfg(all(target_os = "linux", feature = "aws-lc"))]
+    rollcall_server::declare_tls_provider(rustls::crypto::aws_lc_rs::default_provider());
     #[cfg(all(target_os = "linux", target_env = "gnu"))]
     if cfg!(target_feature = "crt-static") {
         name_service::use_built_in_sources();

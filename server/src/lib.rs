@@ -51,5 +51,7 @@ pub use limits::connections::raise_file_limit;
 pub use net::cluster_secret::SecretError;
 pub use net::tls::TlsError;
 #[doc(hidden)]
+pub use net::tls::declare_tls_provider;
+#[doc(hidden)]
 pub use protocol::pusher::fuzzing as pusher_fuzzing;
 pub use server::{Reloader, Server};

@@ -9,9 +9,9 @@ use crate::workspace::Workspace;
 use crate::{tools, web};
 
 /// The cargo flags that select the packages for unoptimized builds. Cargo unifies features over the selected
-/// packages, so any other selection would compile the dependencies again. The flags omit jemalloc, which takes a
-/// minute to compile and is slow when unoptimized. They include the hooks for planted faults, which only a unit test
-/// can activate.
+/// packages, so any other selection would compile the dependencies again. The flags omit jemalloc and AWS-LC,
+/// which take minutes to compile. They include the hooks for planted faults, which only a unit
+/// test can activate.
 pub(crate) const PACKAGES: &str = "--locked --workspace --exclude xtask --exclude rollcall-client-wasm \
     --exclude rollcall-bench --no-default-features --features faults";
 
@@ -141,6 +141,25 @@ mod tests {
         let tree = Task::words(&format!("cargo tree {PACKAGES} --edges normal"));
         let tree = tree.output(&Workspace::load().unwrap().root).unwrap();
         assert!(tree.contains("rollcall-cli ") && !tree.contains("jemalloc"), "{tree}");
+        assert!(!tree.contains("aws-lc"), "{tree}");
+    }
+
+    /// With a second provider, `ClientConfig::builder` panics in the programs that use a library.
+    #[test]
+    fn only_the_binary_for_linux_has_aws_lc() {
+        let root = Workspace::load().unwrap().root;
+        let has_aws_lc = |selection: &str, target: &str| {
+            let tree = format!("cargo tree --locked --edges no-dev --target {target} {selection}");
+            Task::words(&tree).output(&root).unwrap().contains("aws-lc")
+        };
+
+        let linux = "x86_64-unknown-linux-gnu";
+        assert!(has_aws_lc("-p rollcall-cli", linux));
+        assert!(!has_aws_lc("-p rollcall-client -p rollcall-server --all-features", linux));
+        // Without a selection, cargo takes the default members, as the check for macOS does.
+        assert!(!has_aws_lc("", "aarch64-apple-darwin"));
+        assert!(!has_aws_lc("-p xtask", "aarch64-pc-windows-gnullvm"));
+        assert!(!has_aws_lc("-p rollcall-client-wasm", "wasm32-unknown-unknown"));
     }
 
     #[test]

@@ -85,7 +85,8 @@ fn render<'a>(components: impl Iterator<Item = &'a Component>) -> String {
     for Section { mut titles, text } in sections {
         titles.dedup();
         let rule = "=".repeat(80);
-        let text = text.replace("\r\n", "\n");
+        // A text's own headings must not look like titles of components.
+        let text = text.replace("\r\n", "\n").replace(&rule, &"-".repeat(rule.len()));
         file +=
             &format!("\n{rule}\n{}\n{rule}\n\n{}\n", titles.join("\n"), text.trim_matches('\n'));
     }
@@ -117,6 +118,14 @@ including the C libraries that they bundle, under these names and versions.
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_titles_are_between_rules() {
+        let rule = "=".repeat(80);
+        let texts = vec![format!("terms\n{rule}\nheading\n{rule}\nmore terms")];
+        let file = render([&Component { title: "a 1".to_owned(), texts }].into_iter());
+        assert_eq!(file.matches(&rule).count(), 2, "{file}");
+    }
 
     #[test]
     fn a_text_appears_once_with_all_of_its_components() {

@@ -61,6 +61,7 @@ impl Soak {
         dev::build_release(workspace)?;
         // Build the test with optimizations too, because it shares the machine with the servers.
         let test = Task::words("cargo test --locked --profile search --package rollcall-tests")
+            .arg("--no-default-features")
             .args(["--test", "client_suites", "--", "--nocapture", "end_to_end::together::"])
             .env("ROLLCALL_BIN", workspace.binary("release").display().to_string())
             .env("ROLLCALL_SOAK_SECONDS", self.seconds.to_string())

@@ -49,8 +49,8 @@ struct Client {
 impl Bucket {
     /// Sends no request.
     pub(crate) fn open(url: &BucketUrl, variables: &Variables) -> Result<Self, OpenError> {
-        // The HTTP client uses the process's default provider. An error means that one is already installed.
-        let _ = rollcall_io::crypto::provider().install_default();
+        // The HTTP client uses the process's default provider.
+        rollcall_io::crypto::ensure_default();
         let secrets = variables.secrets();
         let failed = |cause: &dyn std::error::Error| {
             OpenError(format!("cannot be opened: {}", describe(cause, &secrets)))

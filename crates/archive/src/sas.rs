@@ -127,7 +127,7 @@ mod tests {
     /// A wrong URL would get 404, which counts as deleted. Signing with an account key sends no request.
     #[tokio::test]
     async fn a_deletion_has_the_url_that_the_library_uses() {
-        let _ = rollcall_io::crypto::provider().install_default();
+        rollcall_io::crypto::ensure_default();
         let Location(Place::Bucket(url)) = "az://c".parse().unwrap() else { panic!("no bucket") };
         for setting in [
             ("AZURE_STORAGE_USE_EMULATOR", "false"),

@@ -1,4 +1,4 @@
-//! Selects the cryptography of every TLS connection.
+//! Selects the cryptography of TLS connections. Only the binary's listener for clients has another.
 
 use std::sync::Arc;
 
@@ -6,13 +6,17 @@ use tokio_rustls::rustls::crypto::{CryptoProvider, ring};
 use tokio_rustls::rustls::{ClientConfig, ConfigBuilder, ServerConfig, WantsVerifier};
 
 /// The provider that is built on `ring`.
-#[allow(
-    deprecated,
-    reason = "rustls has no other constructor for ring, and AWS-LC needs a long C build"
-)]
+#[allow(deprecated, reason = "rustls has no other constructor for ring")]
 #[must_use]
 pub fn provider() -> CryptoProvider {
     ring::default_provider()
+}
+
+/// Makes [`provider`] the process's default, unless it has one. Call this before using a library
+/// that relies on the default: rustls chooses none by itself if it is built with two providers.
+pub fn ensure_default() {
+    // An error means that one is already installed.
+    let _ = provider().install_default();
 }
 
 /// Starts a client configuration with [`provider`] and the default protocol versions.

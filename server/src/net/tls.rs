@@ -2,7 +2,7 @@
 
 use std::fmt;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use rollcall_io::{crypto, pem};
@@ -32,6 +32,17 @@ impl fmt::Display for TlsError {
 
 impl std::error::Error for TlsError {}
 
+/// Replaces `ring` as the cryptography of client connections, for certificates that are loaded
+/// afterwards. Only the first call has an effect.
+///
+/// This crate cannot enable a second provider itself: rustls would then have no default, and
+/// `ClientConfig::builder` would panic in programs that embed the server (decision 0066).
+pub fn declare_tls_provider(provider: CryptoProvider) {
+    PROVIDER.get_or_init(|| Arc::new(provider));
+}
+
+static PROVIDER: OnceLock<Arc<CryptoProvider>> = OnceLock::new();
+
 /// A loaded certificate chain and its key.
 pub(crate) struct Identity {
     pub(crate) config: Arc<ServerConfig>,
@@ -57,7 +68,7 @@ pub(crate) fn load(cert: &Path, key: &Path) -> Result<Identity, Vec<TlsError>> {
         (Ok(chain), Ok(private)) => (chain, private),
         (chain, private) => return Err(chain.err().into_iter().chain(private.err()).collect()),
     };
-    let provider = Arc::new(crypto::provider());
+    let provider = PROVIDER.get().cloned().unwrap_or_else(|| Arc::new(crypto::provider()));
     let validity_error =
         check_validity(&chain, &provider, UnixTime::now()).map(|why| invalid(cert, &why));
     let expires_at = earliest_expiry(&chain, &provider);

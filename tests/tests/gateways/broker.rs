@@ -315,6 +315,9 @@ async fn a_certificate_for_another_host_is_reported_with_its_fix() {
     let log = gateway.wait_for_log("use one of the certificate's names").await;
     assert!(log.contains("nats.example"), "{log}");
     assert!(!log.contains("tls_server_name") && !log.contains("nats://"), "{log}");
+
+    // Without TLS settings, the NATS client needs a default provider, or else it panics.
+    start(&etcd.address("plain"), &[&nats.flag()]).await.wait_for_log("peer certificate").await;
 }
 
 #[tokio::test]

@@ -15,6 +15,7 @@ async fn every_package_with_the_binary_has_its_notices() {
     for (component, words) in [
         ("libdeflate (bundled", "Eric Biggers"),
         ("jemalloc (bundled", "Jason Evans"),
+        ("AWS-LC (bundled", "Amazon.com"),
         ("BoringSSL (bundled", "Apache License"),
         ("Fiat Cryptography (bundled", "fiat-crypto authors"),
         ("ring ", "Brian Smith"),

@@ -167,6 +167,36 @@ async fn a_session_resumes_after_many_other_handshakes() {
     assert_eq!(visit(&returning).await, Some(HandshakeKind::Resumed));
 }
 
+/// A server that wants another key share answers with a `HelloRetryRequest`, which is a second round trip.
+#[cfg(feature = "aws-lc")]
+#[tokio::test]
+async fn the_offer_of_a_browser_takes_one_round_trip() {
+    use tokio_rustls::rustls::crypto::aws_lc_rs::{default_provider, kx_group};
+    use tokio_rustls::rustls::{ClientConfig, NamedGroup};
+
+    let certificate = Certificate::new();
+    let server = certificate.server();
+    let mut roots = RootCertStore::empty();
+    roots.add(CertificateDer::from_pem_file(certificate.file("cert.pem")).unwrap()).unwrap();
+
+    // Like Chromium, this client sends key shares for the first two.
+    let mut provider = default_provider();
+    provider.kx_groups =
+        vec![kx_group::X25519MLKEM768, kx_group::X25519, kx_group::SECP256R1, kx_group::SECP384R1];
+    let builder = ClientConfig::builder_with_provider(provider.into());
+    let builder = builder.with_safe_default_protocol_versions().unwrap();
+    let config = builder.with_root_certificates(roots).with_no_client_auth();
+
+    let socket = TcpStream::connect(server.address()).await.unwrap();
+    let connecting =
+        TlsConnector::from(Arc::new(config)).connect(server.address().ip().into(), socket);
+    let (_, connection) = connecting.await.unwrap().into_inner();
+
+    assert_eq!(connection.handshake_kind(), Some(HandshakeKind::Full));
+    let group = connection.negotiated_key_exchange_group().map(|group| group.name());
+    assert_eq!(group, Some(NamedGroup::X25519MLKEM768));
+}
+
 #[tokio::test]
 async fn reports_cover_servers_with_tls_and_an_internal_listener() {
     let certificate = Certificate::new();

@@ -12,7 +12,7 @@ use crate::workspace::Workspace;
 pub(crate) const PACKAGES: &str = "target/packages";
 
 /// The size budget of the stripped binary. It is set for the `release-test` profile, whose binary is the larger one.
-const BINARY_BUDGET_BYTES: u64 = 53_000_000;
+const BINARY_BUDGET_BYTES: u64 = 55_800_000;
 
 /// Builds the packages with this cargo profile, then validates the binary's size and linkage, and the Debian package's
 /// configuration and systemd unit.

@@ -15,7 +15,8 @@ use crate::tools;
 use crate::workspace::Workspace;
 
 /// The C and assembly code that crates compile. A crate's own licence need not cover it.
-const BUNDLED: [Bundled; 4] = [
+const BUNDLED: [Bundled; 5] = [
+    Bundled { wrapper: "aws-lc-sys", library: "AWS-LC", notice: "aws-lc/LICENSE" },
     Bundled { wrapper: "libdeflate-sys", library: "libdeflate", notice: "libdeflate/COPYING" },
     Bundled { wrapper: "ring", library: "BoringSSL", notice: "LICENSE-BoringSSL" },
     Bundled { wrapper: "ring", library: "Fiat Cryptography", notice: "third_party/fiat/LICENSE" },

@@ -111,7 +111,8 @@ fn optimized(workspace: &Workspace, cargo: Task) -> Task {
 /// Compiles every target. No test runs the benchmark programs, so they are compiled only with their unit tests.
 const BUILD_ONCE: &str = "build --tests --examples --bin rollcall";
 
-/// The cargo flags that select the packages of the optimized build, with jemalloc and the hooks for planted faults.
+/// The cargo flags that select the packages of the optimized build, with jemalloc, AWS-LC and the
+/// hooks for planted faults.
 const EVERYTHING: &str = "--locked --workspace --exclude xtask --exclude rollcall-client-wasm \
     --features faults,mimalloc";
 

@@ -101,6 +101,8 @@ impl Servers {
         };
         let settings = &self.context.config.tuning.broker;
         let tls = self.tls.get_or_try_init(async || login::Tls::load(settings)).await?;
+        // Without TLS settings, the client uses the default provider if the broker demands TLS.
+        rollcall_io::crypto::ensure_default();
         let client = login::options(settings, tls.as_ref())?
             .name(format!("rollcall gateway {}", self.context.node()))
             .no_echo()
