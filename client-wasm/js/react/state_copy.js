@@ -18,8 +18,13 @@ import { compareCodePoints } from "../common/values.js";
  * }} StateSnapshot
  */
 /**
- * `writes` has the member's unanswered writes by key, and `findLive` a live copy that follows a key.
- * @typedef {{ writes: ReadonlyMap<string, Write[]>, findLive: (key: string) => StateCopy | undefined }} Peers
+ * `writes` has the member's unanswered writes by key, `delayed` those that may be unsent, and
+ * `findLive` a live copy that follows a key.
+ * @typedef {{
+ *   writes: ReadonlyMap<string, Write[]>,
+ *   delayed: ReadonlySet<Write>,
+ *   findLive: (key: string) => StateCopy | undefined,
+ * }} Peers
  */
 
 export class StateCopy {
@@ -147,7 +152,8 @@ export class StateCopy {
     const { key } = write;
     if (this.phase !== "live" || !this.#pending.has(key)) return;
     if (outcome === "failed") this.#failed.add(key);
-    else this.#applied.set(key, [...(this.#applied.get(key) ?? []), write]);
+    else if (this.#applied.has(key)) this.#applied.get(key)?.push(write);
+    else this.#applied.set(key, [write]);
   }
 
   /** Undoes the failed writes while the source may have half a commit. Returns whether there were any. */
@@ -217,7 +223,9 @@ export class StateCopy {
    */
   #updateLive(key, source) {
     this.#updateEntry({ key, value: source.get(key), revision: source.revision(key) });
-    const unsent = this.#peers.writes.get(key)?.filter(({ commit }) => !commit.isSent) ?? [];
+    // This runs for each write, so a search would make a burst on one key quadratic.
+    const candidates = this.#peers.delayed.size > 0 ? this.#peers.writes.get(key) : undefined;
+    const unsent = candidates?.filter(({ commit }) => !commit.isSent) ?? [];
     if (unsent.length === 0 && !source.optimistic.isPending(key)) this.#deletePending(key);
     else this.#setPending(key, unsent.reduce(apply, source.optimistic.get(key)));
 

@@ -17,6 +17,8 @@ import { StateCopy, keysOf } from "./state_copy.js";
 export class StateGroup {
   /** @type {Map<string, Write[]>} The unanswered writes by key, oldest first. */
   writes = new Map();
+  /** @type {Set<Write>} Those of them that were shown before they were sent. */
+  delayed = new Set();
 
   #owner;
   /** @type {Map<StateCopy, Listener>} */
@@ -107,7 +109,12 @@ export class StateGroup {
    * @param {StateCopy} [sender] The copy whose handle sends them.
    */
   addWrites(writes, sender) {
-    for (const write of writes) this.writes.set(write.key, [...(this.writes.get(write.key) ?? []), write]);
+    for (const write of writes) {
+      const queue = this.writes.get(write.key) ?? [];
+      queue.push(write);
+      this.writes.set(write.key, queue);
+      if (!write.commit.isSent) this.delayed.add(write);
+    }
     if (sender && this.#copies.has(sender) && this.#copies.size === 1) return;
 
     // A waiting copy reads the live ones.
@@ -132,9 +139,10 @@ export class StateGroup {
    */
   endWrites(writes, outcome) {
     for (const write of writes) {
-      const rest = this.writes.get(write.key)?.filter((other) => other !== write) ?? [];
-      if (rest.length > 0) this.writes.set(write.key, rest);
-      else this.writes.delete(write.key);
+      const queue = this.writes.get(write.key) ?? [];
+      if (queue.includes(write)) queue.splice(queue.indexOf(write), 1);
+      if (queue.length === 0) this.writes.delete(write.key);
+      this.delayed.delete(write);
     }
 
     for (const [copy, listener] of this.#copies) {
