@@ -106,7 +106,8 @@ const SCRIPT_DIRS: [&str; 5] = ["client", "socket_io", "failover", "latency", "s
 /// Later versions of `@y/websocket-server` need a prerelease of Yjs 14, and no longer include LevelDB.
 const PACKAGES: &str = "socket.io@4.8.4 socket.io-client@4.8.4 @socket.io/redis-adapter@8.3.0 redis@4.7.1 \
     yjs@13.6.33 ws@8.23.3 y-websocket@3.1.0 @y/websocket-server@0.1.1 @nats-io/nats-core@3.4.0 \
-    @hocuspocus/server@4.7.0 @hocuspocus/provider@4.7.0 @hocuspocus/extension-database@4.7.0";
+    @hocuspocus/server@4.7.0 @hocuspocus/provider@4.7.0 @hocuspocus/extension-database@4.7.0 \
+    vite@8.3.8";
 
 #[cfg(test)]
 mod tests {

@@ -21,9 +21,10 @@ pub(crate) fn new(plan: &Plan, servers: &Servers, user: usize) -> Box<dyn Client
         | System::RollcallManyThreads
         | System::RollcallTwoThreads
         | System::RollcallEarlyJoin
+        | System::RollcallUncompressed
         | System::Baseline => Box::new(rollcall::Rollcall::new(servers.urls(), token)),
         System::RollcallPusher | System::Sockudo => Box::<pusher::Pusher>::default(),
-        System::SocketIo => Box::<socket_io::SocketIo>::default(),
+        System::SocketIo | System::SocketIoTuned => Box::<socket_io::SocketIo>::default(),
         System::Nats | System::Jetstream => Box::<nats::Nats>::default(),
         System::Redis | System::Etcd | System::NatsKv | System::YWebsocket | System::Hocuspocus => {
             unreachable!("its workloads have no simulated users")

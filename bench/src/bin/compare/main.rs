@@ -43,7 +43,7 @@ use std::{
 use clap::{Parser, value_parser};
 use rustix::process::{Resource, getrlimit, setrlimit};
 
-use plan::{Plan, Result, System, Workload};
+use plan::{Delivery, Plan, Result, System, Workload};
 use rows::{ROWS, Row};
 use table::{Cell, Measured};
 use turns::Schedule;
@@ -234,10 +234,10 @@ impl Options {
             Some(baseline) if system == System::Baseline => baseline,
             _ => programs::find(system)?,
         };
-        if row.workload == Workload::PageLoad {
+        if matches!(row.workload, Workload::PageLoad(_)) {
             programs::chromium()?;
         }
-        if matches!(row.workload, Workload::Yjs(_)) {
+        if matches!(row.workload, Workload::Yjs(_) | Workload::PageLoad(Delivery::Bundled)) {
             programs::node()?;
         }
         if system == System::SocketIo && row.servers > 1 {

@@ -1,44 +1,41 @@
 //! Measures the time from a navigation until the page shows a room's history, and until it can send, in Chromium behind
 //! a slow link.
 //!
-//! The page comes from an application's own origin, and its client library and WebSocket from the server under test.
-//! Both origins use TLS and are behind the link, and the page contains the user's token.
+//! The page comes from an application's own origin, and its WebSocket from the server under test. The client
+//! library comes from either. Both use TLS and are behind the link, and the page has the user's token.
 //!
 //! Chromium needs no driver: the page reports its result by navigating to a control page, which is not behind the
 //! link, and which starts the next visit.
 
+mod pages;
+mod site;
+
 use std::{
     fs,
-    io::{self, BufReader, Write as _},
+    io::{BufReader, Read as _, Write as _},
     net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream},
     path::{Path, PathBuf},
     process::{Child, Stdio},
-    sync::{
-        Arc,
-        mpsc::{self, Receiver, SyncSender},
-    },
-    thread,
+    sync::mpsc::{self, Receiver},
     time::Duration,
 };
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use ring::digest::{SHA256, digest};
-use rollcall_io::crypto;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
-use tokio_rustls::rustls::{
-    ClientConnection, ServerConfig, ServerConnection, StreamOwned,
-    pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject as _},
-};
+use tokio_rustls::rustls::{ClientConnection, StreamOwned};
 
 use crate::{
     http::{publish_request, read_head},
-    payload::{HISTORY, after, history, number},
-    plan::{Contestant, Metric, Plan, Result, Sample, System},
+    payload::{after, history, number},
+    plan::{Contestant, Delivery, Metric, Plan, Result, Sample, System},
     programs,
     servers::{Servers, command},
     slow_line::SlowLine,
 };
+use pages::{BUNDLE, Page, USER};
+use site::Site;
 
 pub(crate) struct PageLoad {
     _servers: Servers,
@@ -52,30 +49,42 @@ pub(crate) struct PageLoad {
 }
 
 impl PageLoad {
-    pub(crate) fn start(plan: &Plan, servers: Servers, directory: &Path) -> Result<Self> {
+    pub(crate) fn start(plan: &Plan, delivery: Delivery, directory: &Path) -> Result<Self> {
+        let system = plan.system;
+        let servers = Servers::start(plan, directory)?;
         let issuer = servers.issuer.as_ref().expect("the workload has tokens");
-        if plan.system != System::SocketIo {
+        if !matches!(system, System::SocketIo | System::SocketIoTuned) {
             publish_history(&servers, &issuer.sign_with("app", &json!({ "publish": ["*"] })))?;
         }
+
         let listen = || TcpListener::bind((Ipv4Addr::LOCALHOST, 0));
-        let (site, to_site, to_server) = (listen()?, listen()?, listen()?);
-        let (site_address, server) = (site.local_addr()?, to_server.local_addr()?);
+        let listener = listen()?;
+        let to_site = listen()?;
+        let to_server = listen()?;
+        let site_address = listener.local_addr()?;
+        let server = to_server.local_addr()?;
         // `localhost` is a different site than 127.0.0.1, so the control page shares no renderer with the visits.
         let control_url = format!("https://localhost:{}/control", site_address.port());
-        let page = page(plan.system, server, &issuer.sign(USER), &control_url);
-        let pages = [page, control_page(to_site.local_addr()?)];
-        let tls = site_tls(directory)?;
-        let (sender, reports) = mpsc::sync_channel(4);
-        thread::spawn(move || {
-            for stream in site.incoming().flatten() {
-                let (pages, sender) = (pages.clone(), sender.clone());
-                let connection =
-                    ServerConnection::new(Arc::clone(&tls)).expect("the settings are valid");
-                thread::spawn(move || {
-                    respond(StreamOwned::new(connection, stream), &pages, &sender)
-                });
+
+        let preload = match (system, delivery) {
+            (System::RollcallEarlyJoin, Delivery::Served) => {
+                Some(format!("https://{server}/client/{}", module_name(&servers)?))
             }
-        });
+            (System::RollcallEarlyJoin, Delivery::Bundled) => Some(PACKAGED_MODULE.to_owned()),
+            _ => None,
+        };
+        let token = &issuer.sign(USER);
+        let page = Page { system, delivery, server, token, control_url: &control_url, preload };
+        let (sender, reports) = mpsc::sync_channel(4);
+        let site = Site {
+            system,
+            page: page.build(directory)?,
+            control_page: pages::control(to_site.local_addr()?),
+            bundle: directory.join(BUNDLE),
+            reports: sender,
+        };
+        site.start(listener, directory)?;
+
         let entrances =
             [(to_site, site_address), (to_server, (Ipv4Addr::LOCALHOST, servers.ports[0]).into())];
         let directory = directory.to_owned();
@@ -145,14 +154,7 @@ impl Drop for Browser {
     }
 }
 
-/// The application's origin uses the certificate of the server under test.
-fn site_tls(directory: &Path) -> Result<Arc<ServerConfig>> {
-    let chain = vec![CertificateDer::from_pem_file(directory.join("cert.pem"))?];
-    let key = PrivateKeyDer::from_pem_file(directory.join("key.pem"))?;
-    Ok(Arc::new(crypto::server_builder().with_no_client_auth().with_single_cert(chain, key)?))
-}
-
-/// Makes Chromium trust that certificate's key. If it only ignored certificate errors, it would cache no response.
+/// Makes Chromium trust the certificate's key. If it only ignored certificate errors, it would cache no response.
 fn trust_flag(directory: &Path) -> Result<String> {
     let key = rcgen::KeyPair::from_pem(&fs::read_to_string(directory.join("key.pem"))?)?;
     let hash = STANDARD.encode(digest(&SHA256, &key.public_key_der()));
@@ -160,100 +162,41 @@ fn trust_flag(directory: &Path) -> Result<String> {
 }
 
 fn publish_history(servers: &Servers, token: &str) -> Result {
-    let port = servers.ports[0];
-    let tls = servers.tls.clone().expect("the workload has TLS");
-    let connection = ClientConnection::new(tls, Ipv4Addr::LOCALHOST.into())?;
-    let mut stream = StreamOwned::new(connection, TcpStream::connect((Ipv4Addr::LOCALHOST, port))?);
     let authorization = format!("Authorization: Bearer {token}\r\n");
     let body = json!({ "messages": history() }).to_string();
-    stream.write_all(publish_request(port, &authorization, &body).as_bytes())?;
-    let head = read_head(&mut BufReader::new(stream))?;
+    fetch(servers, &publish_request(servers.ports[0], &authorization, &body)).map(drop)
+}
+
+/// The file name of the served client's WebAssembly module.
+fn module_name(servers: &Servers) -> Result<String> {
+    let script = fetch(servers, "GET /client/rollcall.js HTTP/1.1\r\nHost: localhost\r\n\r\n")?;
+    let url = script.split('"').find(|text| text.starts_with("./rollcall_bg."));
+    Ok(url.ok_or("the served client names no module")?.replace("./", ""))
+}
+
+/// Sends a request to Rollcall, not over the link, and returns the response's body.
+fn fetch(servers: &Servers, request: &str) -> Result<String> {
+    let tls = servers.tls.clone().expect("the workload has TLS");
+    let connection = ClientConnection::new(tls, Ipv4Addr::LOCALHOST.into())?;
+    let socket = TcpStream::connect((Ipv4Addr::LOCALHOST, servers.ports[0]))?;
+    let mut stream = BufReader::new(StreamOwned::new(connection, socket));
+    stream.get_mut().write_all(request.as_bytes())?;
+
+    let head = read_head(&mut stream)?;
     if !head.starts_with("HTTP/1.1 200") {
-        return Err(format!("publishing the history failed: {head:?}").into());
+        return Err(format!("preparing the page failed: {head:?}").into());
     }
-    Ok(())
+
+    let length = after(head.as_bytes(), "content-length: ").and_then(number);
+    let mut body = String::new();
+    stream.take(length.ok_or("a response has no length")?).read_to_string(&mut body)?;
+    Ok(body)
 }
 
-/// The guide's inline script, and one that shows its messages.
-fn early_join(server: SocketAddr) -> String {
-    let script = include_str!("../../../../docs/guides/early-join-script.txt");
-    let options = format!(
-        r#"{{ server: "wss://{server}/ws", token, room: "general", as: name, history: {HISTORY} }}"#
-    );
-    script.replace("OPTIONS", &options)
-        + "<script>rollcallEarly.messages.then((messages) => messages && show(messages));</script>"
-}
-
-/// A page that joins a room as the product's documentation shows, and reports the time since its navigation began.
-fn page(system: System, server: SocketAddr, token: &str, control_url: &str) -> String {
-    let early =
-        if system == System::RollcallEarlyJoin { early_join(server) } else { String::new() };
-    let join = if system == System::SocketIo {
-        format!(
-            r#"import {{ io }} from "https://{server}/socket.io.esm.min.js";
-            const socket = io("https://{server}", {{ auth: {{ token }} }});
-            const {{ messages }} = await socket.emitWithAck("join", "general", name, true);"#
-        )
-    } else {
-        format!(
-            r#"import {{ Rollcall }} from "https://{server}/client/rollcall.js";
-            const rollcall = await Rollcall.connect({{ servers: ["wss://{server}/ws"], token }});
-            const room = await rollcall.join("general", {{ as: name, history: {HISTORY} }});
-            const messages = [];
-            while (messages.length < {HISTORY}) messages.push((await room.next()).value);"#
-        )
-    };
-    format!(
-        r#"<!doctype html><link rel="icon" href="data:,">
-        <script>
-        const name = "{USER}";
-        const token = "{token}";
-        const report = (query) => location.replace("{control_url}?" + query);
-        addEventListener("error", (event) => report(event.message ?? "a script did not load"), true);
-        const now = () => Math.round(performance.now());
-        let shown;
-        function show(messages) {{
-          document.body.textContent = messages.map(({{ data }}) => data.text).join(" ");
-          if (messages.length === {HISTORY}) shown ??= now();
-        }}
-        </script>{early}
-        <script type="module">{join} show(messages); report("shown=" + shown + "&joined=" + now());</script>"#
-    )
-}
-
-/// A page that starts a visit after a pause, in which the browser finishes its startup or the last visit.
-fn control_page(site: SocketAddr) -> String {
-    format!(
-        r#"<!doctype html><link rel="icon" href="data:,">
-        <script>setTimeout(() => location.replace("https://{site}/"), {PAUSE_MS});</script>"#
-    )
-}
-
-/// Responds to one request, with the control page or else with the application's page.
-fn respond(
-    mut stream: StreamOwned<ServerConnection, TcpStream>,
-    [page, control]: &[String; 2],
-    reports: &SyncSender<String>,
-) -> io::Result<()> {
-    stream.sock.set_nodelay(true)?;
-    let head = read_head(&mut BufReader::new(&mut stream))?;
-    let target = head.split(' ').nth(1).unwrap_or_default();
-    let query = after(target.as_bytes(), "/control?");
-    let body = query.map_or(page, |query| {
-        let _ = reports.try_send(String::from_utf8_lossy(query).replace("%20", " "));
-        control
-    });
-    let headers = "Content-Type: text/html\r\nCache-Control: no-store\r\nConnection: close";
-    let response =
-        format!("HTTP/1.1 200 OK\r\n{headers}\r\nContent-Length: {}\r\n\r\n{body}", body.len());
-    stream.write_all(response.as_bytes())?;
-    stream.flush()
-}
-
-const USER: &str = "ann";
+/// Vite replaces this URL with that of its copy.
+const PACKAGED_MODULE: &str = "/node_modules/rollcall-client/rollcall_bg.wasm";
 const ROUND_TRIP: Duration = Duration::from_millis(150);
 const BYTES_PER_S: u32 = 1_600_000 / 8;
-const PAUSE_MS: u32 = 600;
 const TIMEOUT: Duration = Duration::from_secs(40);
 /// Flags for a headless Chromium without background services or toolbar renderers. It has no sandbox, because it may
 /// run as root, and loads only these pages.

@@ -54,7 +54,7 @@ impl Plan {
     }
 
     pub(crate) const fn uses_tokens(&self) -> bool {
-        matches!(self.workload, Workload::Storm | Workload::PageLoad)
+        matches!(self.workload, Workload::Storm | Workload::PageLoad(_))
     }
 
     /// Whether the workload requires every user to learn who else is in its room.
@@ -65,7 +65,7 @@ impl Plan {
     /// Whether heartbeats have their default intervals. Other workloads slow them to [`SLOW_HEARTBEAT`], so that the
     /// connections of a resting contestant cost no CPU during another's turn.
     pub(crate) const fn has_heartbeats(&self) -> bool {
-        matches!(self.workload, Workload::Idle { .. } | Workload::Failover | Workload::PageLoad)
+        matches!(self.workload, Workload::Idle { .. } | Workload::Failover | Workload::PageLoad(_))
     }
 
     /// The open file limit that the generator and each server need. A Rollcall user connects to every server, and a
@@ -99,7 +99,7 @@ pub(crate) enum Workload {
     Cursors,
     Broadcast,
     HttpPublish,
-    PageLoad,
+    PageLoad(Delivery),
     Join,
     Memory,
     Resume,
@@ -123,6 +123,15 @@ impl Workload {
     pub(crate) const fn is_concurrent(self) -> bool {
         matches!(self, Self::Idle { .. } | Self::Memory)
     }
+}
+
+/// How a page gets its client library.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Delivery {
+    /// From the server under test.
+    Served,
+    /// From the application's origin, bundled with Vite.
+    Bundled,
 }
 
 /// What the editors of a Yjs workload do. `yjs-editors.mjs` receives the variant's name.
@@ -151,8 +160,10 @@ pub(crate) enum System {
     RollcallManyThreads,
     RollcallTwoThreads,
     RollcallEarlyJoin,
+    RollcallUncompressed,
     Baseline,
     SocketIo,
+    SocketIoTuned,
     Nats,
     Jetstream,
     Sockudo,
@@ -172,10 +183,12 @@ impl System {
             Self::RollcallPusher => "Rollcall, Pusher protocol",
             Self::RollcallManyThreads => "Rollcall, 32 threads",
             Self::RollcallTwoThreads => "Rollcall, 2 threads",
-            Self::RollcallEarlyJoin => "Rollcall on disk, early join",
+            Self::RollcallEarlyJoin => "Rollcall, preload and early join",
+            Self::RollcallUncompressed => "Rollcall, uncompressed module",
             Self::Baseline => "Baseline Rollcall",
             Self::SocketIo if servers == 1 => "Socket.IO",
             Self::SocketIo => "Socket.IO with Redis",
+            Self::SocketIoTuned => "Socket.IO, tuned",
             Self::Nats => "Core NATS",
             Self::Jetstream => "NATS JetStream",
             Self::Sockudo => "Sockudo",

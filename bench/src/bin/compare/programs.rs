@@ -22,8 +22,11 @@ pub(crate) fn find(system: System) -> Result<PathBuf, String> {
         | System::RollcallManyThreads
         | System::RollcallTwoThreads
         | System::RollcallEarlyJoin
+        | System::RollcallUncompressed
         | System::Baseline => ("ROLLCALL_BIN", "rollcall"),
-        System::SocketIo | System::YWebsocket | System::Hocuspocus => return node(),
+        System::SocketIo | System::SocketIoTuned | System::YWebsocket | System::Hocuspocus => {
+            return node();
+        }
         System::Etcd => ("ETCD_BIN", "etcd"),
         System::Nats | System::Jetstream | System::NatsKv => ("NATS_BIN", "nats-server"),
         System::Sockudo => ("SOCKUDO_BIN", "sockudo"),

@@ -1,13 +1,13 @@
 //! The list of comparison benchmarks ("rows"), with the systems and performance targets of each.
 
 use crate::plan::{
-    Editing,
+    Delivery, Editing,
     Metric::{self, DeliveryCpu, Memory, P50, P99},
     Operation,
     System::{
         self, Baseline, Etcd, Hocuspocus, Jetstream, Nats, NatsKv, Redis, Rollcall, RollcallDisk,
         RollcallEarlyJoin, RollcallManyThreads, RollcallPusher, RollcallTwoThreads,
-        RollcallUnordered, SocketIo, Sockudo, YWebsocket,
+        RollcallUncompressed, RollcallUnordered, SocketIo, SocketIoTuned, Sockudo, YWebsocket,
     },
     Workload,
 };
@@ -214,27 +214,38 @@ const OPENING: Row = Row {
     ..TYPING
 };
 
+const PAGE_LOAD: Row = Row {
+    name: "page-load",
+    description: "Navigation to a joined room with TLS and a token, at 150 ms round trip and 1.6 Mbit/s",
+    workload: Workload::PageLoad(Delivery::Served),
+    servers: 1,
+    users: 1,
+    systems: &[RollcallDisk, RollcallEarlyJoin, SocketIo, SocketIoTuned],
+    metrics: &[Metric::FirstVisit, Metric::NextVisit, Metric::FirstMessages, Metric::FirstDownload],
+    aims: &[
+        Aim(RollcallDisk, Metric::FirstVisit, 1.45, Some(SocketIo)),
+        Aim(RollcallDisk, Metric::NextVisit, 0.85, Some(SocketIo)),
+        Aim(RollcallEarlyJoin, Metric::FirstMessages, 0.85, Some(SocketIo)),
+        Aim(RollcallEarlyJoin, Metric::FirstVisit, 1.15, Some(SocketIo)),
+        Aim(RollcallEarlyJoin, Metric::NextVisit, 0.78, Some(SocketIo)),
+    ],
+    ..CHAT
+};
+
 pub(crate) const ROWS: &[Row] = &[
+    PAGE_LOAD,
     Row {
-        name: "page-load",
-        description: "Navigation to a joined room with TLS and a token, at 150 ms round trip and 1.6 Mbit/s",
-        workload: Workload::PageLoad,
-        servers: 1,
-        users: 1,
-        systems: &[RollcallDisk, RollcallEarlyJoin, SocketIo],
-        metrics: &[
-            Metric::FirstMessages,
-            Metric::FirstVisit,
-            Metric::NextVisit,
-            Metric::FirstDownload,
-        ],
+        name: "page-load-bundled",
+        description: "The same navigation with a bundled client",
+        workload: Workload::PageLoad(Delivery::Bundled),
+        systems: &[RollcallDisk, RollcallEarlyJoin, RollcallUncompressed, SocketIo, SocketIoTuned],
         aims: &[
-            Aim(RollcallEarlyJoin, Metric::FirstMessages, 0.85, Some(SocketIo)),
-            Aim(RollcallEarlyJoin, Metric::FirstVisit, 1.2, Some(SocketIo)),
-            Aim(RollcallDisk, Metric::FirstVisit, 1.35, Some(SocketIo)),
-            Aim(RollcallDisk, Metric::NextVisit, 1.2, Some(SocketIo)),
+            Aim(RollcallDisk, Metric::FirstVisit, 1.24, Some(SocketIo)),
+            Aim(RollcallDisk, Metric::NextVisit, 0.95, Some(SocketIo)),
+            Aim(RollcallEarlyJoin, Metric::FirstVisit, 0.98, Some(SocketIo)),
+            Aim(RollcallEarlyJoin, Metric::NextVisit, 0.88, Some(SocketIo)),
         ],
-        ..CHAT
+        ..PAGE_LOAD
     },
     CHAT,
     CHAT_ON_ONE,

@@ -55,8 +55,9 @@ impl Servers {
             | System::RollcallManyThreads
             | System::RollcallTwoThreads
             | System::RollcallEarlyJoin
+            | System::RollcallUncompressed
             | System::Baseline => servers.rollcall(plan)?,
-            System::SocketIo => servers.socket_io(plan)?,
+            System::SocketIo | System::SocketIoTuned => servers.socket_io(plan)?,
             System::Nats | System::Jetstream | System::NatsKv => servers.nats(plan)?,
             System::Etcd => servers.etcd(plan)?,
             System::YWebsocket | System::Hocuspocus => servers.yjs(plan)?,
@@ -105,8 +106,10 @@ impl Servers {
             let arguments =
                 format!("serve --config rollcall.toml --id {id} --listen 127.0.0.1:{port}");
             let mut command = command(&plan.program, &arguments);
-            let is_on_disk =
-                matches!(plan.system, System::RollcallDisk | System::RollcallEarlyJoin);
+            let is_on_disk = matches!(
+                plan.system,
+                System::RollcallDisk | System::RollcallEarlyJoin | System::RollcallUncompressed
+            );
             command.args((!is_on_disk).then_some("--in-memory"));
             command.args(
                 (plan.system == System::RollcallUnordered).then_some("--unordered-transient"),
@@ -151,7 +154,7 @@ impl Servers {
             command
                 .envs(redis.iter().map(|port| ("REDIS_URL", format!("redis://127.0.0.1:{port}"))));
             command.envs(slow_heartbeat(plan, "PING_INTERVAL_MS"));
-            if plan.workload == Workload::PageLoad {
+            if matches!(plan.workload, Workload::PageLoad(_)) {
                 command.env("SERVE_CLIENT", "1").env("TOKEN_KEY", "issuer.pem");
                 command.env("HISTORY", crate::payload::history().to_string());
             }

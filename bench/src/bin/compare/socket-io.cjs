@@ -1,7 +1,8 @@
 // A Socket.IO chat server: `node socket-io.cjs PORT`. REDIS_URL enables the Redis adapter; TLS_CERT and TLS_KEY enable TLS.
 // PING_INTERVAL_MS replaces the default heartbeat interval. SERVE_CLIENT serves the browser client, with the default
 // transports. TOKEN_KEY names the public key of the ES256 tokens that clients then need.
-// HISTORY is a JSON array of messages, which a join then returns with the members.
+// HISTORY is a JSON array of messages, which a join then returns with the members. A client whose
+// handshake names a room joins it at once.
 
 const { createPublicKey, verify } = require("node:crypto");
 const { readFileSync } = require("node:fs");
@@ -11,13 +12,15 @@ const { Server } = require("socket.io");
 
 /**
  * Serves the minified client with the headers of Socket.IO's `serveClient`, but compresses it only once.
+ * Below `/immutable/`, browsers need not revalidate it.
  * @param {import("node:http").Server} http
  */
 function serveClient(http) {
   const file = require.resolve("socket.io/package.json").replace(/package\.json$/, "client-dist/socket.io.esm.min.js");
   const body = require("node:zlib").brotliCompressSync(readFileSync(file));
-  const headers = { "Access-Control-Allow-Origin": "*", "Cache-Control": "public, max-age=0", ETag: '"1"' };
   http.on("request", (request, response) => {
+    const caching = request.url.startsWith("/immutable/") ? "max-age=31536000, immutable" : "public, max-age=0";
+    const headers = { "Access-Control-Allow-Origin": "*", "Cache-Control": caching, ETag: '"1"' };
     if (request.headers["if-none-match"] === headers.ETag) response.writeHead(304, headers).end();
     else response.writeHead(200, { ...headers, "Content-Type": "text/javascript", "Content-Encoding": "br" }).end(body);
   });
@@ -82,13 +85,16 @@ async function main() {
   }
 
   io.on("connection", (socket) => {
-    socket.on("join", async (room, name, presence, respond) => {
+    const join = async (room, name, presence, respond) => {
       socket.data = { room, name };
       socket.join(room);
       const members = presence ? await addMember(room, name) : [];
       respond(messages ? { members, messages } : members);
       if (presence) announce(room, name);
-    });
+    };
+    socket.on("join", join);
+    const { auth } = socket.handshake;
+    if (auth.room) join(auth.room, auth.name, true, (result) => socket.emit("room", result));
     socket.on("message", (data) => io.to(socket.data.room).emit("message", socket.data.name, data));
   });
   http.listen(Number(process.argv[2]), "127.0.0.1");

@@ -69,7 +69,11 @@ impl Schedule {
             workers.iter_mut().for_each(|worker| worker.start_turn());
             let outcomes: Vec<_> = workers.iter().map(|worker| worker.report()).collect();
             // Chromium does not wait for its helper processes, so their CPU time would count as that of others.
-            let others = if workload == Workload::PageLoad { 0.0 } else { ticks.share_of_others() };
+            let others = if matches!(workload, Workload::PageLoad(_)) {
+                0.0
+            } else {
+                ticks.share_of_others()
+            };
             match self.patience.checked_sub(start.elapsed()) {
                 Some(left) if others >= OTHERS_MAX && outcomes.iter().all(Result::is_ok) => {
                     eprintln!(

@@ -32,9 +32,7 @@ pub(crate) fn start<'a>(plan: &'a Plan, directory: &'a Path) -> Result<Box<dyn C
         Workload::Resume => with_new_servers(Run::resume),
         Workload::Failover => with_new_servers(Run::failover),
         Workload::Storm => with_new_servers(Run::storm),
-        Workload::PageLoad => {
-            Box::new(PageLoad::start(plan, Servers::start(plan, directory)?, directory)?)
-        }
+        Workload::PageLoad(delivery) => Box::new(PageLoad::start(plan, delivery, directory)?),
         Workload::HttpPublish => {
             let servers = Servers::start(plan, directory)?;
             http::publish(plan, &servers)?;
