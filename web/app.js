@@ -243,7 +243,7 @@ async function main() {
     return unusable("This browser cannot show the console", "It needs WebAssembly and WebSocket: any current Firefox, Chrome, Edge or Safari has both.");
   }
   try {
-    ({ Rollcall: client } = await import("./client/rollcall.js"));
+    ({ Rollcall: client } = await import("./client/rollcall.js?current"));
   } catch (error) {
     console.error(error);
     return unusable("The browser client did not load", `Could not load ${pageBase}client/rollcall.js. Reload the page, or check the server logs.`);

@@ -6,11 +6,12 @@ import { readOptions, readStrictOptions, readToken, requestToken, toName, toName
 import { decodeBytes } from "./common/bytes.js";
 import { closeAfterQueues, delayClose } from "./rooms/closing.js";
 import { EarlySockets, takeEarlyJoin } from "./transport/early_sockets.js";
+import { askEarly } from "./loading/early_token.js";
 import { inflater } from "./loading/inflate.js";
 import { bindHandle } from "./common/handle.js";
 import { claim, releaseUnclaimed } from "./rooms/handover.js";
 import { listen, notifications } from "./rooms/listen.js";
-import { load, source } from "./loading/loader.js";
+import { findReplacement, load, source } from "./loading/loader.js";
 import { Membership } from "./rooms/membership.js";
 import { MESSAGES_OPTIONS, PUBLISH_OPTIONS, STATE_OPTIONS, encodeData, getCounts, getMessages, getState, readCommit, retryForbidden } from "./rooms/requests.js";
 import { join } from "./rooms/room.js";
@@ -125,16 +126,23 @@ const TRANSPORTS = new WeakMap();
 const EXPLAINED = new WeakSet();
 
 Rollcall.connect = async function (given) {
-  const options = readOptions("connect", given, CONNECT_OPTIONS);
+  let client;
+  const options = adaptGetToken(readOptions("connect", given, CONNECT_OPTIONS), () => client);
   const transport = new Transport(options);
   const loading = load(init, options.wasmUrl);
+  if (!source.isPresent && typeof options.getToken === "function" && typeof options.key !== "string") options.getToken = askEarly(options.getToken);
   const earlySockets = source.isPresent || options.transport === "polling" ? source.sockets : new EarlySockets(options.servers, transport.handshakes);
   let earlyJoin;
   const closeUnused = () => {
     earlySockets?.close();
     earlyJoin?.closeUnused();
   };
-  let client;
+  // After a rollback, no server has the HTTP fallback of a cached bundle.
+  let replacing;
+  transport.onMissingFallback = async (error) => {
+    replacing = findReplacement(error);
+    if ((await replacing) && !client) transport.client?.close();
+  };
   try {
     const replacement = await loading;
     earlyJoin = takeEarlyJoin(transport.handshakes);
@@ -144,7 +152,12 @@ Rollcall.connect = async function (given) {
     await transport.prepare(earlySockets, earlyJoin);
     client = await start({ ...options, firstServer, earlySockets: transport, inflate: inflater() });
     return client;
+  } catch (error) {
+    const replacement = await replacing;
+    if (!replacement) throw error;
+    return replacement.connect(given);
   } finally {
+    transport.onMissingFallback = undefined;
     // A lazy client may still be waiting for its token.
     if (client?.state === "connecting") client.on("state", closeUnused);
     else closeUnused();
@@ -154,8 +167,7 @@ Rollcall.connect = async function (given) {
 async function start(options) {
   blocked = undefined;
   try {
-    let client = undefined;
-    client = bindHandle(await Bindings.connect(adaptGetToken(options, () => client)), ["transport"]);
+    const client = bindHandle(await Bindings.connect(options), ["transport"]);
     TRANSPORTS.set(client, options.earlySockets);
     releaseUnclaimed(client, (username, device) => Membership.exists(client, username, device));
     return client;

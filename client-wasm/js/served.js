@@ -1,7 +1,7 @@
 // Entry of the bundle that servers serve as /client/rollcall.js.
 //
-// The WebAssembly module has a content-hashed name that only servers of this release know. During an upgrade, a load
-// balancer can send the request for it to a server of another release.
+// The WebAssembly module and the HTTP fallback have content-hashed names that older servers do not
+// know. Requests reach such servers during an upgrade, and from a cached bundle after a rollback.
 
 import { importer } from "./common/importer.js";
 import { download, hasStalled } from "./loading/download.js";

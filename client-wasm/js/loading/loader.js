@@ -10,9 +10,9 @@ import { describe, failure, invalid } from "../common/arguments.js";
  */
 
 /**
- * How the module is obtained; the entry files set these functions. `replace` is called if `read` fails. `isPresent`
- * means that no download is needed. `start` takes the place of reading and instantiating the module. `sockets`
- * takes the place of `EarlySockets`, and `inflate` that of `DecompressionStream`.
+ * How the module is obtained; the entry files set these functions. `replace` is called if a download fails.
+ * `isPresent` means that no download is needed. `start` takes the place of reading and instantiating the module.
+ * `sockets` takes the place of `EarlySockets`, and `inflate` that of `DecompressionStream`.
  * @type {{
  *   read?: Read,
  *   replace?: (error: unknown) => Promise<Replacement | undefined>,
@@ -74,6 +74,12 @@ export function load(init, wasmUrl) {
 }
 
 /**
+ * Loads another copy of the client, if the entry has a way to.
+ * @param {unknown} error Why a part of this copy is missing.
+ */
+export const findReplacement = (error) => source.replace?.(error).catch(() => undefined);
+
+/**
  * @param {Init} init
  * @param {string | URL} [wasmUrl]
  */
@@ -82,7 +88,7 @@ async function start(init, wasmUrl) {
   try {
     module = await /** @type {Read} */ (source.read)(wasmUrl);
   } catch (error) {
-    const replacement = await source.replace?.(error).catch(() => undefined);
+    const replacement = await findReplacement(error);
     if (!replacement) throw error;
     source.isPresent = true;
     return replacement;

@@ -28,6 +28,8 @@ export class Transport {
   sockets = new Set();
   /** @type {Client | undefined} */
   client;
+  /** @type {((error: unknown) => void) | undefined} Called when the fallback's code fails to load. */
+  onMissingFallback;
   handshakes = new Handshakes(() => {
     this.#owesTime ??= true;
     this.client?.restartHandshakes();
@@ -61,7 +63,7 @@ export class Transport {
   async prepare(early, earlyJoin) {
     this.#earlyJoin = earlyJoin;
     this.#early = early;
-    if (this.#mode === "polling") this.#fallback = await createFallback(this, true);
+    if (this.#mode === "polling") this.#fallback = await this.#createFallback();
   }
 
   get isPolling() {
@@ -127,13 +129,22 @@ export class Transport {
     this.#timer = undefined;
   }
 
+  async #createFallback() {
+    try {
+      return await createFallback(this, this.#mode === "polling");
+    } catch (error) {
+      this.onMissingFallback?.(error);
+      throw error;
+    }
+  }
+
   async #check() {
     this.#timer = undefined;
     if (this.#isChecking) return;
     this.#isChecking = true;
     try {
       const { messages } = this;
-      this.#fallback ??= await createFallback(this, false);
+      this.#fallback ??= await this.#createFallback();
       await this.#fallback.check(() => this.messages === messages && !this.isStopped && !this.isPolling);
     } catch {
       // The fallback could not be loaded. The next connection attempt schedules another check.

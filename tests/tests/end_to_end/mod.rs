@@ -8,6 +8,7 @@ mod backend;
 mod basic_auth;
 mod browser_events;
 mod bundled;
+mod cached_client;
 mod chat_example;
 mod client_api;
 mod cluster_panel;

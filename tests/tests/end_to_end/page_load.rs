@@ -63,6 +63,54 @@ async fn the_socket_opens_while_the_module_loads_and_is_then_used() {
 }
 
 #[tokio::test]
+async fn the_token_callback_runs_while_the_module_downloads() {
+    let server = Server::with_tokens(&[("open-sesame", "ann")], &[]);
+    let page = Browser::open("early-token", &format!("{}/healthz", server.http())).await;
+    let script = "
+        const realFetch = fetch;
+        const download = Promise.withResolvers();
+        window.fetch = (...args) => download.promise.then(() => realFetch(...args));
+        let unhandled = 0;
+        addEventListener('unhandledrejection', () => unhandled++);
+
+        return import('/client/rollcall.js').then(async ({ Rollcall }) => {
+          const servers = [location.origin.replace('http', 'ws') + '/ws'];
+          const connect = (getToken, lazy) => Rollcall.connect({ servers, getToken, lazy, timeout: 30000 });
+          const subject = (client) => client.welcome.subject;
+          const describe = ({ code, message }) => `${code}: ${message}`;
+
+          const calls = [];
+          const usual = connect(({ refresh }) => (calls.push(refresh), token)).then(subject);
+          const token = 'open-sesame';
+          let session = null;
+          const signingIn = connect(({ refresh }) => (refresh ? 'too late' : session)).then(subject);
+          const fail = () => Promise.reject(new Error('no route'));
+          const failed = connect(fail).catch(describe);
+          let lazyCalls = 0;
+          const reported = connect(() => (lazyCalls++ ? new Promise(() => {}) : fail()), true)
+            .then((client) => new Promise((resolve) => client.on('error', resolve)))
+            .then(describe);
+
+          await new Promise((resolve) => setTimeout(resolve));
+          const earlyCalls = calls.length;
+          session = token;
+          download.resolve();
+
+          const subjects = await Promise.all([usual, signingIn]);
+          const errors = await Promise.all([failed, reported]);
+          errors.push(await connect(fail).catch(describe));
+          return { earlyCalls, calls, subjects, errors, unhandled };
+        }).catch(String)";
+
+    let error = "unauthenticated: token callback failed: no route";
+    let expected = json!({
+        "earlyCalls": 1, "calls": [false], "subjects": ["ann", "ann"],
+        "errors": [error, error, error], "unhandled": 0,
+    });
+    assert_eq!(page.value(script).await, expected);
+}
+
+#[tokio::test]
 async fn a_handshake_at_a_frozen_server_gives_way_to_the_next() {
     let server = Server::with_long_timeouts();
     let target = server.address();

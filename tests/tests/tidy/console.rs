@@ -55,5 +55,6 @@ fn is_module(file: &File) -> bool {
 
 /// The only console module that may call `fetch`, for the operator HTTP endpoints.
 const FOR_OPERATORS: &str = "web/operator.js";
-/// The URL of the public browser client, relative to the console.
-const CLIENT: &str = "./client/rollcall.js";
+/// The URL of the public browser client, relative to the console. With a query, a browser
+/// revalidates it, so the console never runs with the client of another release.
+const CLIENT: &str = "./client/rollcall.js?current";

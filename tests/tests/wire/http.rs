@@ -125,7 +125,8 @@ async fn the_browser_client_is_two_precompressed_files_of_which_one_is_revalidat
     let hash = entry.header("etag").expect("a tag").trim_matches('"');
     let immutable = "public, max-age=31536000, immutable";
     for (file, caching) in [
-        ("rollcall.js", "no-cache"),
+        ("rollcall.js", "max-age=0, stale-while-revalidate=86400"),
+        ("rollcall.js?current", "no-cache"),
         (&module[2..], immutable),
         (&format!("rollcall.{hash}.js"), immutable),
     ] {
@@ -143,6 +144,10 @@ async fn the_browser_client_is_two_precompressed_files_of_which_one_is_revalidat
                 assert_eq!(request(&server, "GET", &path, &(known + &accept)).await.status, 304);
             }
         }
+    }
+    for file in ["client/rollcall.js?standalone=0", "client/rollcall.standalone.js", "app.js"] {
+        let response = get(&server, &format!("/{file}")).await;
+        assert_eq!(response.header("cache-control"), Some("no-cache"), "{file}");
     }
     let other = get(&server, "/client/rollcall_bg.0123456789abcdef.wasm").await;
     assert_eq!((other.status, other.header("cache-control")), (404, Some("no-store")));

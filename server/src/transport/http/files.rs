@@ -9,7 +9,7 @@ use hyper::header::{
     HeaderName, HeaderValue, IF_NONE_MATCH, REFERRER_POLICY, VARY, X_CONTENT_TYPE_OPTIONS,
 };
 use hyper::http::uri::Authority;
-use hyper::{Method, Request, Response, StatusCode};
+use hyper::{Method, Request, Response, StatusCode, Uri};
 use ring::digest;
 
 use super::coding::{accepts, file_vary};
@@ -23,8 +23,8 @@ use crate::transport::http::assets::{self, Asset};
 pub(super) async fn serve(exchange: Exchange, request: Request<Body>) -> Reply {
     let (local, service) = (exchange.remote.local, exchange.service());
     let path = request.uri().path();
-    let is_standalone = path == "/client/rollcall.js"
-        && request.uri().query().is_some_and(|query| query.starts_with("standalone"));
+    let is_standalone =
+        path == ENTRY && request.uri().query().is_some_and(|query| query.starts_with("standalone"));
     let Some(asset) = assets::find(if is_standalone { STANDALONE } else { path }) else {
         let mut reply = if path.starts_with("/client/") && assets::CLIENT_MISSING {
             text(StatusCode::SERVICE_UNAVAILABLE, assets::CLIENT_MISSING_MESSAGE)
@@ -53,9 +53,7 @@ pub(super) async fn serve(exchange: Exchange, request: Request<Body>) -> Reply {
     let mut reply = Response::new(Body::from(if fresh { &[] } else { content }));
     let headers = reply.headers_mut();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static(asset.mime));
-    let caching =
-        if asset.is_immutable { "public, max-age=31536000, immutable" } else { "no-cache" };
-    headers.insert(CACHE_CONTROL, HeaderValue::from_static(caching));
+    headers.insert(CACHE_CONTROL, HeaderValue::from_static(caching(asset, request.uri())));
     headers.insert(VARY, file_vary(request.headers()));
     headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
     headers.insert(REFERRER_POLICY, HeaderValue::from_static("no-referrer"));
@@ -80,6 +78,22 @@ pub(super) async fn serve(exchange: Exchange, request: Request<Body>) -> Reply {
     }
     reply
 }
+
+/// The `Cache-Control` header of a file.
+fn caching(asset: &Asset, uri: &Uri) -> &'static str {
+    if asset.is_immutable {
+        "public, max-age=31536000, immutable"
+    } else if uri.path() == ENTRY && uri.query().is_none() {
+        // A next visit saves a connection and a round trip. Pages that need this server's own
+        // client, such as the console, add a query.
+        "max-age=0, stale-while-revalidate=86400"
+    } else {
+        "no-cache"
+    }
+}
+
+/// The path from which pages import the browser client.
+const ENTRY: &str = "/client/rollcall.js";
 
 /// The bundle of the browser client that includes its WebAssembly module. A page requests it as
 /// `rollcall.js?standalone` if the WebAssembly file of its own release is no longer served. Older servers, which lack
