@@ -84,7 +84,12 @@ unsafe impl GlobalAlloc for Counting {
 /// adds a page to large ones. The requested size can be a fifth lower, which is all the reserve of a full server.
 #[inline]
 fn footprint(size: usize) -> isize {
-    let step = (1_usize << ((size | 64).ilog2() - 2)).min(PAGE_BYTES);
+    // Most allocations are this small.
+    if size <= 128 {
+        return ((size + 15) & !15).cast_signed();
+    }
+
+    let step = (1_usize << (size.ilog2() - 2)).min(PAGE_BYTES);
     let padding = if size > 14 << 10 { 4096 } else { 0 };
     (((size + step - 1) & !(step - 1)) + padding).cast_signed()
 }
