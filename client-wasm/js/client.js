@@ -153,7 +153,7 @@ Rollcall.connect = async function (given) {
     client = await start({ ...options, firstServer, earlySockets: transport, inflate: inflater() });
     return client;
   } catch (error) {
-    const replacement = await replacing;
+    const replacement = ["unreachable", "closed"].includes(error.code) && (await replacing);
     if (!replacement) throw error;
     return replacement.connect(given);
   } finally {
@@ -193,11 +193,18 @@ function explain(error, transport) {
 function adaptGetToken(options, getClient) {
   const { getToken, token } = options;
   if (typeof getToken !== "function") return typeof token === "string" ? { ...options, token: readToken(token) } : options;
-  const ask = async (refresh) => {
+  const ask = async (refresh, onTooEarly) => {
     let rooms;
-    const read = () => (rooms ??= getClient()?.tokenRooms() ?? { refused: [], open: [] });
+    let hasAwaited = false;
+    const read = () => {
+      // Without the download, a lazy client would have its first rooms by now.
+      if (hasAwaited && options.lazy && !getClient()) onTooEarly?.();
+      return (rooms ??= getClient()?.tokenRooms() ?? { refused: [], open: [] });
+    };
     const request = Object.defineProperties({ refresh }, { refused: { get: () => read().refused }, open: { get: () => read().open } });
-    return readToken(await requestToken(getToken, request));
+    const result = requestToken(getToken, request);
+    hasAwaited = true;
+    return readToken(await result);
   };
   return { ...options, getToken: ask };
 }

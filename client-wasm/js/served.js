@@ -3,7 +3,7 @@
 // The WebAssembly module and the HTTP fallback have content-hashed names that older servers do not
 // know. Requests reach such servers during an upgrade, and from a cached bundle after a rollback.
 
-import { importer } from "./common/importer.js";
+import { hasTimedOut, importer } from "./common/importer.js";
 import { download, hasStalled } from "./loading/download.js";
 import { source } from "./loading/loader.js";
 
@@ -31,7 +31,7 @@ const importStandalone = importer("rollcall.js", () => {
 
 source.replace = async (error) => {
   // After a stall, a larger download would only delay the error.
-  if (hasStalled(error) || import.meta.url.includes("?standalone")) return undefined;
+  if (hasStalled(error) || hasTimedOut(error) || import.meta.url.includes("?standalone")) return undefined;
   return (await importStandalone()).Rollcall;
 };
 

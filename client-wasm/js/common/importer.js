@@ -20,7 +20,7 @@ export function importer(name, start) {
     try {
       return await new Promise((resolve, reject) => {
         finish = resolve;
-        timer = setTimeout(() => reject(new Error(`not loaded after ${LIMIT_MS / 1000} s`)), LIMIT_MS);
+        timer = setTimeout(() => reject(new Error(TIMED_OUT)), LIMIT_MS);
         start().then((module) => {
           finish(module);
           attempt ??= Promise.resolve(module);
@@ -36,4 +36,8 @@ export function importer(name, start) {
   return () => (attempt ??= begin());
 }
 
+/** @param {unknown} error An error of a function that `importer` has returned. */
+export const hasTimedOut = (error) => Object(error).cause?.message === TIMED_OUT;
+
 const LIMIT_MS = 60_000;
+const TIMED_OUT = `not loaded after ${LIMIT_MS / 1000} s`;

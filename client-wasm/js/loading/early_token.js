@@ -2,13 +2,14 @@
 
 /**
  * Calls `ask` now, and returns a function in its place whose first call has that result.
- * @param {(refresh: boolean) => Promise<unknown>} ask
+ * @param {(refresh: boolean, onTooEarly?: () => void) => Promise<unknown>} ask Calls `onTooEarly`
+ *   if its result must not be used.
  * @returns {typeof ask}
  */
 export function askEarly(ask) {
   // The callback may use variables that its application sets right after it calls `connect`.
   /** @type {Promise<unknown> | undefined} */
-  let early = Promise.resolve().then(() => ask(false));
+  let early = Promise.resolve().then(() => ask(false, () => (early = undefined)));
   early.then(
     (token) => {
       // A user may sign in during the download, while there is no client to tell.

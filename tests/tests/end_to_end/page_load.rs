@@ -75,7 +75,7 @@ async fn the_token_callback_runs_while_the_module_downloads() {
 
         return import('/client/rollcall.js').then(async ({ Rollcall }) => {
           const servers = [location.origin.replace('http', 'ws') + '/ws'];
-          const connect = (getToken, lazy) => Rollcall.connect({ servers, getToken, lazy, timeout: 30000 });
+          const connect = (getToken, more) => Rollcall.connect({ servers, getToken, timeout: 30000, ...more });
           const subject = (client) => client.welcome.subject;
           const describe = ({ code, message }) => `${code}: ${message}`;
 
@@ -85,26 +85,37 @@ async fn the_token_callback_runs_while_the_module_downloads() {
           let session = null;
           const signingIn = connect(({ refresh }) => (refresh ? 'too late' : session)).then(subject);
           const fail = () => Promise.reject(new Error('no route'));
-          const failed = connect(fail).catch(describe);
+          // The client repeats the call until its timeout.
+          const connectAndFail = () => connect(fail, { timeout: 500 }).catch(describe);
+          const failed = connectAndFail();
           let lazyCalls = 0;
-          const reported = connect(() => (lazyCalls++ ? new Promise(() => {}) : fail()), true)
+          const reported = connect(() => (lazyCalls++ ? new Promise(() => {}) : fail()), { lazy: true })
             .then((client) => new Promise((resolve) => client.on('error', resolve)))
             .then(describe);
+          const rooms = [];
+          const hasRead = Promise.withResolvers();
+          async function readRoomsLate(request) {
+            await new Promise((resolve) => setTimeout(resolve));
+            hasRead.resolve(rooms.push(request.open));
+            return token;
+          }
+          const listening = connect(readRoomsLate, { lazy: true }).then((client) => client.listen('hall'));
 
-          await new Promise((resolve) => setTimeout(resolve));
+          await hasRead.promise;
           const earlyCalls = calls.length;
           session = token;
           download.resolve();
 
           const subjects = await Promise.all([usual, signingIn]);
           const errors = await Promise.all([failed, reported]);
-          errors.push(await connect(fail).catch(describe));
-          return { earlyCalls, calls, subjects, errors, unhandled };
+          errors.push(await connectAndFail());
+          await listening;
+          return { earlyCalls, calls, rooms, subjects, errors, unhandled };
         }).catch(String)";
 
     let error = "unauthenticated: token callback failed: no route";
     let expected = json!({
-        "earlyCalls": 1, "calls": [false], "subjects": ["ann", "ann"],
+        "earlyCalls": 1, "calls": [false], "rooms": [[], ["hall"]], "subjects": ["ann", "ann"],
         "errors": [error, error, error], "unhandled": 0,
     });
     assert_eq!(page.value(script).await, expected);

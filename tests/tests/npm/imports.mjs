@@ -21,15 +21,16 @@ const STUBS = {
 };
 
 /** Imports an entry from a new copy of the sources, because Node.js remembers each import, as browsers do. */
-async function open(context, entry) {
+async function open(context, ...entries) {
   const folder = fs.mkdtempSync(`${tmpdir()}/rollcall-imports-`);
   context.after(() => fs.rmSync(folder, { recursive: true }));
   fs.cpSync(new URL("../../../client-wasm/js", import.meta.url), folder, { recursive: true });
   for (const [name, code] of Object.entries(STUBS)) fs.writeFileSync(`${folder}/${name}`, code);
   globalThis.network = new EventEmitter();
   mockTimers(context);
-  const { load } = await import(`${folder}/loading/loader.js`);
-  return { load, ...(await import(`${folder}/${entry}`)) };
+  const names = {};
+  for (const file of ["loading/loader.js", ...entries]) Object.assign(names, await import(`${folder}/${file}`));
+  return names;
 }
 
 const nextImport = async () => (await once(globalThis.network, "import"))[0];
@@ -102,6 +103,15 @@ for (const name of ["the HTTP fallback", "the standalone client"]) {
     assert.equal(await loading, expected);
   });
 }
+
+test("the served client does not replace an HTTP fallback whose import has stalled", async (context) => {
+  const { createFallback, findReplacement } = await open(context, "served.js", "transport/served_polling.js");
+  const failing = createFallback().catch((error) => error);
+  await nextImport();
+  tick(LIMIT_MS);
+  globalThis.network.on("import", ({ finish }) => finish());
+  assert.equal(await findReplacement(await failing), undefined);
+});
 
 test("the served client neither repeats nor replaces a stalled download of the module", async (context) => {
   const hang = (_, { signal }) => new Promise((_, reject) => signal.addEventListener("abort", reject));

@@ -168,7 +168,7 @@ async fn a_session_resumes_after_many_other_handshakes() {
 }
 
 /// A server that wants another key share answers with a `HelloRetryRequest`, which is a second round trip.
-#[cfg(feature = "aws-lc")]
+#[cfg(all(target_os = "linux", feature = "aws-lc"))]
 #[tokio::test]
 async fn the_offer_of_a_browser_takes_one_round_trip() {
     use tokio_rustls::rustls::crypto::aws_lc_rs::{default_provider, kx_group};

@@ -189,7 +189,7 @@ fn fetch(servers: &Servers, request: &str) -> Result<String> {
 
     let length = after(head.as_bytes(), "content-length: ").and_then(number);
     let mut body = String::new();
-    stream.take(length.ok_or("a response has no length")?).read_to_string(&mut body)?;
+    stream.take(length.ok_or("a response has no length")? as u64).read_to_string(&mut body)?;
     Ok(body)
 }
 
