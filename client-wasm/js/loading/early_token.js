@@ -1,10 +1,11 @@
 // Starts the first call of the token callback while the WebAssembly module downloads.
 
+/** @typedef {(refresh: boolean, onTooEarly?: () => void) => Promise<unknown>} Ask */
+
 /**
  * Calls `ask` now, and returns a function in its place whose first call has that result.
- * @param {(refresh: boolean, onTooEarly?: () => void) => Promise<unknown>} ask Calls `onTooEarly`
- *   if its result must not be used.
- * @returns {typeof ask}
+ * @param {Ask} ask Calls `onTooEarly` if its result must not be used.
+ * @returns {Ask}
  */
 export function askEarly(ask) {
   // The callback may use variables that its application sets right after it calls `connect`.

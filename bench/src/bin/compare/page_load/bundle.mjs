@@ -1,8 +1,10 @@
 // Bundles index.html with Vite's defaults, and writes each asset's Brotli form beside it.
 
-import { readFileSync, readdirSync, writeFileSync } from "node:fs";
-import { brotliCompressSync } from "node:zlib";
-import { build } from "vite";
+/** @type {(name: string) => Promise<any>} The type checker has no declarations for these modules. */
+const load = (name) => import(name);
+const { readFileSync, readdirSync, writeFileSync } = await load("node:fs");
+const { brotliCompressSync } = await load("node:zlib");
+const { build } = await load("vite");
 
 await build({ configFile: false, logLevel: "error" });
 
