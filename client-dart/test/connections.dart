@@ -2,6 +2,7 @@
 
 import 'dart:async';
 
+import '../lib/rollcall.dart';
 import 'check.dart';
 import 'world.dart';
 
@@ -198,6 +199,22 @@ final Tests connectionTests = {
       expect(world.nowMs <= 3200, true);
     },
   ),
+
+  'a later token that is refused is the cause of a reconnect': simulated(getToken: () => 'token', (
+    world,
+  ) async {
+    await (await world.accept()).drop();
+    final peer = await world.attempt();
+    await peer.refuse(peer.open(), 'unauthenticated');
+    expect(world.events.skip(2).toList(), ['reconnecting unauthenticated']);
+  }),
+
+  'events print their cause, and no secret': () async {
+    const cause = RollcallException(ErrorCode.timeout, 'silence');
+    expect('${const Reconnecting(cause)}', 'Reconnecting(RollcallException(timeout): silence)');
+    expect('${Connected(Uri.parse('wss://ann:secret@a/ws?key=secret'))}', 'Connected(wss://a/ws)');
+    expect('${Connected(Uri.parse('ws://[::1]:7101/ws'))}', 'Connected(ws://[::1]:7101/ws)');
+  },
 
   'two refused tokens at the start end the client': simulated(getToken: () => 'bad', (world) async {
     final call = outcomeOf(world.client.join('hall'));

@@ -2,7 +2,9 @@
 
 import 'check.dart';
 import 'connections.dart';
+import 'slow_lines.dart';
 import 'subscriptions.dart';
 import 'writes.dart';
 
-Future<void> main() => runTests({...connectionTests, ...subscriptionTests, ...writeTests});
+Future<void> main() =>
+    runTests({...connectionTests, ...slowLineTests, ...subscriptionTests, ...writeTests});

@@ -33,6 +33,7 @@ Future<void> Function() simulated(
       device: 'phone',
       timeout: const Duration(seconds: 15),
       heartbeat: heartbeat,
+      clock: () => Duration(milliseconds: world.nowMs),
     );
     world.client = clientOf(session);
     world.events = record(world.client.events);
@@ -151,6 +152,7 @@ final class Peer implements Transport {
 
   final Uri url;
   final TransportListener _client;
+  final List<Timer> _pongs = [];
 
   /// The requests that the test has not taken, without the pings that the peer has answered.
   final List<Json> requests = [];
@@ -159,6 +161,9 @@ final class Peer implements Transport {
   bool isClosed = false;
   int pings = 0;
 
+  /// The delay of each `Pong`.
+  int roundTripMs = 0;
+
   List<Object?> get types => [for (final request in requests) request['type']];
 
   @override
@@ -166,11 +171,19 @@ final class Peer implements Transport {
     final request = jsonDecode(text) as Json;
     if (request['type'] != 'Ping') return requests.add(request);
     pings++;
-    scheduleMicrotask(() => answersPings ? _send('Pong', {}, request['id']) : null);
+
+    void answer() => answersPings ? _send('Pong', {}, request['id']) : null;
+    if (roundTripMs == 0) return scheduleMicrotask(answer);
+    _pongs.add(Timer(Duration(milliseconds: roundTripMs), answer));
   }
 
   @override
-  void close() => isClosed = true;
+  void close() {
+    isClosed = true;
+    for (final pong in _pongs) {
+      pong.cancel();
+    }
+  }
 
   /// Completes the handshake, and returns the `Hello`.
   Json open() {

@@ -4,6 +4,7 @@ import 'dart:async';
 import 'dart:convert';
 
 import 'errors.dart';
+import 'patience.dart';
 import 'random.dart';
 import 'transport.dart';
 import 'watchdog.dart';
@@ -32,27 +33,23 @@ abstract interface class ConnectionListener {
 }
 
 final class Connection implements TransportListener {
-  /// The handshake and the `Welcome` may each take [_openTimeout].
-  Connection(
-    Dial dial,
-    Uri url,
-    this._identity,
-    Patience patience,
-    this._openTimeout,
-    this._listener,
-  ) {
-    _watchdog = Watchdog(patience, _ping, _timeOut);
+  /// The handshake and the `Welcome` may each take [_openTimeout], or longer on a slow line.
+  Connection(Dial dial, Uri url, this._identity, this._patience, this._openTimeout, this._listener)
+    : _dialedAt = _patience.now() {
+    _watchdog = Watchdog(_patience, _ping, _timeOut);
     _transport = dial(url, this);
-    _limitOpening();
+    _limitOpening(_openTimeout);
   }
 
   final Identity _identity;
+  final Patience _patience;
+  final Duration _dialedAt;
   final Duration _openTimeout;
   final ConnectionListener _listener;
 
   /// The unanswered requests by id, oldest first. Pings are apart, because they overtake others.
   final Map<int, _Pending> _pending = {};
-  final Map<int, int> _pings = {};
+  final Map<int, _Sent> _pings = {};
   late final Watchdog _watchdog;
   late final Transport _transport;
   Timer? _opening;
@@ -78,7 +75,10 @@ final class Connection implements TransportListener {
 
   void wake() {
     if (_isWelcomed) return _watchdog.wake();
-    _wakeDeadline ??= Timer(probeTimeout, () => _timeOut('the network has changed'));
+    _wakeDeadline ??= Timer(
+      _patience.stretch(probeTimeout),
+      () => _timeOut('the network has changed'),
+    );
   }
 
   void close(RollcallException cause) {
@@ -97,7 +97,10 @@ final class Connection implements TransportListener {
     if (_isClosed) return;
     _wakeDeadline?.cancel();
     _wakeDeadline = null;
-    _limitOpening();
+
+    _patience.handleOpen(_dialedAt);
+    final welcomeTimeout = _patience.stretch(probeTimeout);
+    _limitOpening(welcomeTimeout > _openTimeout ? welcomeTimeout : _openTimeout);
     _listener.handleOpen();
   }
 
@@ -130,9 +133,14 @@ final class Connection implements TransportListener {
   );
 
   void _handleResponse(int id, String type, Json payload) {
-    if (_pings.remove(id) case final position?) return _watchdog.handlePong(position);
+    if (_pings.remove(id) case final ping?) {
+      _patience.handlePong(ping.at);
+      return _watchdog.handlePong(ping.position);
+    }
+
     final pending = _pending[id];
     if (pending == null) return;
+    _patience.handleResponse(pending.sent.at);
 
     if (const {'Subscribed', 'UserAddress', 'Users'}.contains(type)) {
       payload = pending.addPart(payload);
@@ -147,7 +155,7 @@ final class Connection implements TransportListener {
 
   void _handleEvent(String type, Json payload, int size) {
     if (_pending.values.firstOrNull case final oldest? when _isWelcomed) {
-      if (type == 'Receiving' || _watchdog.isBacklog(size, oldest.position)) _noteProgress();
+      if (type == 'Receiving' || _watchdog.isBacklog(size, oldest.sent.position)) _noteProgress();
     }
     _listener.handleEvent(type, payload);
   }
@@ -159,29 +167,33 @@ final class Connection implements TransportListener {
 
   int _ping() {
     final id = _identity.nextId();
-    return _pings[id] = _send('Ping', id, '{}', null);
+    final sent = _send('Ping', id, '{}', null);
+    _pings[id] = sent;
+    return sent.position;
   }
 
-  /// Returns the request's position on this connection. Ids do not give it, as retries keep theirs.
-  int _send(String type, int id, String payload, Json? envelope) {
+  _Sent _send(String type, int id, String payload, Json? envelope) {
     final origin = _sent == 0 ? _identity.origin : null;
     final head = jsonEncode({'type': type, 'origin': ?origin, 'id': id, ...?envelope});
     _transport.send('${head.substring(0, head.length - 1)},"payload":$payload}');
-    return ++_sent;
+    return (position: ++_sent, at: _patience.now());
   }
 
-  void _limitOpening() {
+  void _limitOpening(Duration timeout) {
     _opening?.cancel();
-    _opening = Timer(_openTimeout, () => _timeOut('no answer in ${_openTimeout.inSeconds} s'));
+    _opening = Timer(timeout, () => _timeOut('no answer in ${timeout.inSeconds} s'));
   }
 
   void _timeOut(String cause) => close(RollcallException(ErrorCode.timeout, cause));
 }
 
-final class _Pending {
-  _Pending(this.position, this.onResponse);
+/// Ids do not give a request's position on its connection, as retries keep theirs.
+typedef _Sent = ({int position, Duration at});
 
-  final int position;
+final class _Pending {
+  _Pending(this.sent, this.onResponse);
+
+  final _Sent sent;
   final OnResponse onResponse;
   Json? _whole;
 

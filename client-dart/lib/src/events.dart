@@ -15,6 +15,9 @@ final class Joined extends RollcallEvent {
   const Joined(this.member);
 
   final Member member;
+
+  @override
+  String toString() => 'Joined(${member.name})';
 }
 
 /// A device of a user who stays online came, changed or left.
@@ -23,6 +26,9 @@ final class Updated extends RollcallEvent {
 
   /// The user after the change.
   final Member member;
+
+  @override
+  String toString() => 'Updated(${member.name})';
 }
 
 /// A user's last device went offline.
@@ -34,6 +40,9 @@ final class Left extends RollcallEvent {
 
   /// `left`, or `expired` if the session ended or the leave fell into a [Gap].
   final String reason;
+
+  @override
+  String toString() => 'Left(${member.name}, $reason)';
 }
 
 /// A message of a room. The sender receives its own too.
@@ -74,6 +83,9 @@ final class Message extends RollcallEvent {
   final bool isPublished;
   final bool isTransient;
   final bool isEdited;
+
+  @override
+  String toString() => 'Message($name, revision $revision)';
 }
 
 /// The message with this [revision] has new [data].
@@ -82,6 +94,9 @@ final class MessageEdited extends RollcallEvent {
 
   final int revision;
   final Object? data;
+
+  @override
+  String toString() => 'MessageEdited(revision $revision)';
 }
 
 /// The message with this [revision] was deleted.
@@ -89,6 +104,9 @@ final class MessageDeleted extends RollcallEvent {
   const MessageDeleted(this.revision);
 
   final int revision;
+
+  @override
+  String toString() => 'MessageDeleted(revision $revision)';
 }
 
 /// Events are missing here, so reload the messages that you show. `members` stays correct.
@@ -97,6 +115,9 @@ final class Gap extends RollcallEvent {
 
   /// If false, the missed messages follow, and only edits, deletions and presence events are lost.
   final bool mayLackMessages;
+
+  @override
+  String toString() => 'Gap(mayLackMessages: $mayLackMessages)';
 }
 
 /// A server has accepted the client.
@@ -104,6 +125,11 @@ final class Connected extends RollcallEvent {
   const Connected(this.url);
 
   final Uri url;
+
+  /// Leaves out the URL's password and query, which can be secrets.
+  @override
+  String toString() =>
+      'Connected(${Uri(scheme: url.scheme, host: url.host, port: url.port, path: url.path)})';
 }
 
 /// A connection or an attempt failed. The client tries again.
@@ -111,13 +137,19 @@ final class Reconnecting extends RollcallEvent {
   const Reconnecting(this.cause);
 
   final RollcallException cause;
+
+  @override
+  String toString() => 'Reconnecting($cause)';
 }
 
-/// Renewing the token failed. The client keeps the previous one, and tries again.
+/// Renewing an open connection's token failed. The client keeps the previous one, and tries again.
 final class RenewalFailed extends RollcallEvent {
   const RenewalFailed(this.cause);
 
   final RollcallException cause;
+
+  @override
+  String toString() => 'RenewalFailed($cause)';
 }
 
 /// Another session took a registration over, or it could not be restored after an outage.
@@ -126,6 +158,9 @@ final class RegistrationLost extends RollcallEvent {
 
   final String username;
   final RollcallException cause;
+
+  @override
+  String toString() => 'RegistrationLost($username, $cause)';
 }
 
 /// The client has ended for good. This is its last event.
@@ -133,4 +168,7 @@ final class Closed extends RollcallEvent {
   const Closed(this.cause);
 
   final RollcallException cause;
+
+  @override
+  String toString() => 'Closed($cause)';
 }

@@ -7,6 +7,7 @@ import 'dart:math';
 import 'connection.dart';
 import 'errors.dart';
 import 'events.dart';
+import 'patience.dart';
 import 'random.dart';
 import 'servers.dart';
 import 'tokens.dart';
@@ -32,7 +33,15 @@ abstract interface class LinkListener {
 }
 
 final class Link implements ConnectionListener {
-  Link(this._dial, this._servers, this._tokens, this._identity, this._heartbeat, this._listener) {
+  Link(
+    this._dial,
+    this._servers,
+    this._tokens,
+    this._identity,
+    this._heartbeat,
+    this._patience,
+    this._listener,
+  ) {
     _attempt = Timer(Duration.zero, _connect);
   }
 
@@ -42,7 +51,7 @@ final class Link implements ConnectionListener {
   final Identity _identity;
   final Duration? _heartbeat;
   final LinkListener _listener;
-  final Patience _patience = Patience();
+  final Patience _patience;
   final Set<Completer<void>> _renewals = {};
   Connection? _connection;
   Timer? _attempt;
@@ -80,7 +89,7 @@ final class Link implements ConnectionListener {
       _attempt = Timer(Duration.zero, _connect);
     } else {
       // The token callback's request may have gone out on the previous network.
-      _tokenDeadline ??= Timer(probeTimeout, () => _tokens.abort(_tokenOverdue));
+      _tokenDeadline ??= Timer(_patience.stretch(probeTimeout), () => _tokens.abort(_tokenOverdue));
     }
   }
 
@@ -184,8 +193,11 @@ final class Link implements ConnectionListener {
     }
     if (_isStopped) return;
 
-    // Repeated timeouts suggest a slow line.
-    final timeout = (_servers.isSpare ? _spareTimeout : _openTimeout) * min(1 + _timeouts ~/ 3, 3);
+    // Repeated timeouts suggest a slow line. A hanging attempt prolongs an outage, so limit it.
+    final growth = 1 << (_timeouts - 1).clamp(0, 3);
+    final timeout = _servers.isSpare
+        ? _patience.stretch(_spareTimeout, by: growth, limit: 3)
+        : _patience.stretch(_openTimeout, by: growth, limit: 6);
     _connection = Connection(_dial, _servers.url, _identity, _patience, timeout, this);
   }
 

@@ -10,6 +10,7 @@ import 'event_queue.dart';
 import 'events.dart';
 import 'feed.dart';
 import 'link.dart';
+import 'patience.dart';
 import 'registrations.dart';
 import 'servers.dart';
 import 'tokens.dart';
@@ -24,6 +25,7 @@ final class Session implements LinkListener {
     required String device,
     required Duration timeout,
     Duration? heartbeat,
+    Clock? clock,
   }) {
     if (timeout <= Duration.zero) throw ArgumentError.value(timeout, 'timeout', 'must be positive');
     if (heartbeat != null && heartbeat.inMilliseconds <= 0) {
@@ -33,7 +35,7 @@ final class Session implements LinkListener {
     final identity = Identity();
     calls = Calls(identity, timeout, canRenewToken: tokens.hasCallback);
     registrations = Registrations(calls, device, _handleLostName);
-    link = Link(dial, servers, tokens, identity, heartbeat, this);
+    link = Link(dial, servers, tokens, identity, heartbeat, Patience(clock ?? startClock()), this);
   }
 
   late final Calls calls;

@@ -3,17 +3,7 @@
 import 'dart:async';
 import 'dart:math';
 
-/// A factor for the watchdog's timeouts, which outlives connections.
-///
-/// `dart:io` shows only whole messages, so a large one on a slow line looks like silence. Each
-/// timeout therefore doubles the factor, and each prompt `Pong` halves it.
-final class Patience {
-  int factor = 1;
-
-  void raise() => factor = min(factor * 2, 16);
-
-  void lower() => factor = max(factor ~/ 2, 1);
-}
+import 'patience.dart';
 
 final class Watchdog {
   /// [_ping] sends a `Ping`, and returns its position among the connection's requests.
@@ -25,7 +15,6 @@ final class Watchdog {
   Duration? _interval;
   Timer? _heartbeat;
   Timer? _silence;
-  Timer? _prompt;
   Timer? _lateResponse;
   Timer? _missingResponse;
 
@@ -50,15 +39,13 @@ final class Watchdog {
   void probe() {
     _heartbeat?.cancel();
     _heartbeat = Timer(_interval!, probe);
-    _prompt?.cancel();
-    _prompt = Timer(_lateAfter, () {});
 
     final isWatching = _probe != null;
     _probe = _ping();
     if (!isWatching) _watchSilence();
   }
 
-  /// Tests the connection after a change of the network, to which earlier delays do not apply.
+  /// Tests the connection after a change of the network, to which earlier timeouts do not apply.
   void wake() {
     if (_patience.factor > 1) _probe = null;
     _patience.factor = 1;
@@ -76,7 +63,6 @@ final class Watchdog {
 
     _probe = null;
     _silence?.cancel();
-    if (_prompt!.isActive) _patience.lower();
   }
 
   /// Whether a backlog of events explains why the request at this position has no response.
@@ -89,7 +75,7 @@ final class Watchdog {
   void awaitResponse() {
     stopAwaiting();
     _eventBytes = 0;
-    _lateResponse = Timer(_lateAfter, () {
+    _lateResponse = Timer(_patience.stretch(lateAfter), () {
       if (_probe == null) probe();
     });
     _missingResponse = _deadline(_responseTimeout, 'a response is overdue');
@@ -104,7 +90,6 @@ final class Watchdog {
     stopAwaiting();
     _heartbeat?.cancel();
     _silence?.cancel();
-    _prompt?.cancel();
   }
 
   void _watchSilence() {
@@ -112,13 +97,13 @@ final class Watchdog {
     _silence = _deadline(probeTimeout, 'the server is silent');
   }
 
-  Timer _deadline(Duration timeout, String cause) => Timer(timeout * _patience.factor, () {
-    _patience.raise();
-    _fail(cause);
-  });
+  Timer _deadline(Duration timeout, String cause) =>
+      Timer(_patience.stretch(timeout, by: _patience.factor), () {
+        _patience.raise();
+        _fail(cause);
+      });
 }
 
 const probeTimeout = Duration(seconds: 2);
-const _lateAfter = Duration(seconds: 1);
 const _responseTimeout = Duration(seconds: 5);
 const _backlogBytes = 4096;
