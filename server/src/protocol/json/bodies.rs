@@ -102,10 +102,6 @@ fn parse(body: &[u8]) -> Result<Object<'_>, Error> {
         |why: &dyn Display| malformed(format!("the body is not valid JSON in UTF-8: {why}"));
     let text = str::from_utf8(body).map_err(|why| invalid(&why))?;
     exact::validate(text).map_err(|why| invalid(&why))?;
-
-    // PHP and Lua encode an empty map as an empty list.
-    let is_empty_list = text.bytes().filter(|byte| !byte.is_ascii_whitespace()).eq(*b"[]");
-    let text = if is_empty_list { "{}" } else { text };
     Object::read(text).map_err(|_| malformed("the body must be a JSON object".to_owned()))
 }
 

@@ -16,7 +16,11 @@ pub(super) async fn allocate(api: Api, headers: HeaderMap, body: Body) -> Result
         GetSequenceNumber::new()
     } else {
         let body = body::read(&api, &headers, body).await?;
-        let object = bodies::object(&body, GetSequenceNumber::FIELDS)?;
+
+        // PHP encodes an empty map as an empty list. Only this route has no required field.
+        let is_empty_list = body.iter().filter(|byte| !byte.is_ascii_whitespace()).eq(b"[]");
+        let body: &[u8] = if is_empty_list { b"{}" } else { &body };
+        let object = bodies::object(body, GetSequenceNumber::FIELDS)?;
         GetSequenceNumber::from_members(&object).map_err(Error::from)?
     };
     ok(api.call(Request::GetSequenceNumber(payload)).await?)
