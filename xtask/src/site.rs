@@ -128,8 +128,12 @@ fn check_page(site: &Path, name: &Path, books: [&Contents; 2]) -> Result<Vec<Str
 
 /// The site-internal `href` and `src` targets in an HTML fragment.
 fn links(html: &str) -> Vec<&str> {
-    let of = |attribute| html.split(attribute).skip(1).filter_map(|rest| rest.split('"').next());
-    of(" href=\"").chain(of(" src=\"")).filter(|link| !link.contains(':')).collect()
+    // Only tags count, because a code sample can contain the same attributes as text.
+    let tags = html.split('<').skip(1).filter_map(|rest| rest.split('>').next());
+    let values = tags.flat_map(|tag| [" href=\"", " src=\""].map(|name| tag.split_once(name)));
+
+    let targets = values.flatten().filter_map(|(_, rest)| rest.split('"').next());
+    targets.filter(|link| !link.contains(':')).collect()
 }
 
 fn link_resolves(page: &Path, link: &str) -> bool {
