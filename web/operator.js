@@ -40,7 +40,12 @@ export class Operator {
     });
   }
 
-  /** Asks this server over HTTP, as operators do; others may read some of it, too. */
+  /**
+   * Asks this server over HTTP, as operators do; others may read some of it, too.
+   * @param {string} path
+   * @param {RequestInit & { token?: string | null }} [options]
+   * @returns {Promise<Response>}
+   */
   async page(path, { token = this.#secret, ...options } = {}) {
     const send = (headers) => fetch(path, { ...options, headers: { ...headers, ...options.headers } });
     // A proxy may need `Authorization` for its own password.
