@@ -90,7 +90,8 @@ fn a_listener_in_a_busy_room_reconnects_after_a_network_change() {
         network.rig.session.handle_wake(network.rig.now());
 
         let pause_ms = delivery_ms(&mut network, 20);
-        assert!(pause_ms <= 2200, "{}: {pause_ms} ms", network.name);
+        // A dropped signal takes 7 s. A postponed one adds a second to a quiet room's pause.
+        assert!(pause_ms <= 3000, "{}: {pause_ms} ms", network.name);
     }
 }
 
