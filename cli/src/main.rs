@@ -150,9 +150,15 @@ impl Cli {
     }
 }
 
-/// Resolves a command line's settings. On failure, reports all errors, joined by `separator`.
+/// Resolves a command line's settings. On failure, reports the errors, joined by `separator`.
 fn resolve(arguments: &[OsString], separator: &str) -> Result<Invocation, Failure> {
     let invocation = settings::parse(arguments, &settings::variables::read())?;
+    // The server's checks would repeat the error for each of its tables, and report the settings
+    // on the invalid lines as missing.
+    if invocation.has_syntax_error() {
+        return Err(Failure::Usage(invocation.errors.join(separator)));
+    }
+
     let mut found = invocation.cli.command.config_errors(invocation.file.as_deref());
     // An invalid broker URL is skipped, and must not also be reported as missing.
     let is_about_url =

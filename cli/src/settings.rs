@@ -68,6 +68,11 @@ impl Invocation {
         let origin = self.origins.get(key).or(self.file.as_ref()).filter(|_| !is_flag);
         origin.map_or_else(String::new, |origin| format!("{origin}: "))
     }
+
+    /// Whether the configuration file is not valid TOML.
+    pub(crate) fn has_syntax_error(&self) -> bool {
+        self.errors.iter().any(|error| error.contains(file::SYNTAX_ERROR))
+    }
 }
 
 /// The environment variables that can affect settings.

@@ -96,7 +96,7 @@ fn parse(
         if !reader.diagnostics.iter().any(|(known, _)| *known == line) {
             let advice = |line| typography(line).or_else(|| missing_quotes(line));
             let advice = text.lines().nth(line - 1).and_then(advice).unwrap_or_default();
-            reader.diagnostics.push((line, format!("invalid TOML: {}{advice}", error.message())));
+            reader.diagnostics.push((line, format!("{SYNTAX_ERROR}{}{advice}", error.message())));
         }
     }
     reader.diagnostics.sort_by_key(|(line, _)| *line);
@@ -315,6 +315,8 @@ fn sample(key: &str) -> &'static str {
     }
 }
 
+/// The text that follows the location in every syntax error.
+pub(super) const SYNTAX_ERROR: &str = "invalid TOML: ";
 /// The name of the `[auth]` table in the configuration file. A setting of the same name points to a
 /// separate file with that table.
 const AUTH: &str = "auth";

@@ -70,6 +70,27 @@ async fn all_errors_are_reported_at_once_with_their_location() {
 }
 
 #[tokio::test]
+async fn a_syntax_error_is_not_repeated_for_each_table() {
+    let valid = "tls_cert = 'own.pem'\ntls_key = 'own-key.pem'\n\
+        [auth]\npublic_rooms = ['a']\ndefault_rights = 'none'\n\
+        [[rooms]]\nprefix = 'a/'\nmessage_age_s = '365d'\n";
+    let directory = new_directory();
+    let folder = directory.path();
+    write_certificate(folder, "own", 4000);
+
+    for (from, to, error) in [
+        ("'own-key.pem'", "", "rollcall.toml:2: invalid TOML"),
+        ("'none'", "'none", "rollcall.toml:5: invalid TOML"),
+        ("'365d'", "365d", "rollcall.toml:8: invalid TOML"),
+    ] {
+        fs::write(folder.join("rollcall.toml"), valid.replace(from, to)).unwrap();
+        for command in ["check-config", "serve"] {
+            check(&run_with(&[command, "--config", "rollcall.toml"], &[], folder).await, &[error]);
+        }
+    }
+}
+
+#[tokio::test]
 async fn gateway_configuration_is_checked_as_a_gateway_reads_it() {
     let directory = new_directory();
     let folder = directory.path();
