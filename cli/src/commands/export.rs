@@ -64,7 +64,7 @@ impl Export {
         }
 
         let mut target = file::Target::open(self.output.as_deref())?;
-        let periodic = location.map(|location| self.choice.load(&location)).transpose()?;
+        let periodic = location.as_ref().map(|location| self.choice.load(location)).transpose()?;
         let mut sink = Sink::new(target.writer(), Some(Progress::new()));
         sink.show("exporting");
         match (periodic, &self.backup) {
@@ -81,7 +81,12 @@ impl Export {
         let (revision, totals) = sink.finish().map_err(incomplete)?;
         target.finish()?;
         output::stderr_line(format_args!("exported {totals} at revision {revision}"));
-        if totals == Totals::default() && !self.filter.is_empty() {
+
+        let is_empty = totals == Totals::default();
+        if is_empty && location.is_some() {
+            output::stderr_line(OTHER_BACKUPS);
+        }
+        if is_empty && !self.filter.is_empty() {
             output::stderr_line(NO_MATCH);
         }
         Ok(())
@@ -213,6 +218,8 @@ const TOO_OLD: &str =
     "has no export route; upgrade it, or use `rollcall backup - | rollcall export --backup -`";
 const NO_MATCH: &str =
     "note: nested rooms need --nested, * is no wildcard, and --user takes a name without its room";
+const OTHER_BACKUPS: &str = "note: if the data was deleted before this backup, choose an earlier one with --before; \
+    `rollcall restore LOCATION --list` shows those that are kept";
 
 const EXAMPLES: &str = "\
 EXAMPLES

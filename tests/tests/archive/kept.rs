@@ -101,7 +101,10 @@ async fn the_recipe_brings_back_a_room_and_a_document_while_another_room_chats()
         assert_has(&erased.stderr, &["periodic backups keep the data for up to 25h"]);
     }
     stop(server).await;
-    assert_has(&site.run("export --backup archive", 0).await.stderr, &["0 messages, 0 state keys"]);
+    let newest = site.run("export --backup archive", 0).await;
+    assert_has(&newest.stderr, &["0 messages, 0 state keys", "an earlier one with --before"]);
+    let earlier = site.run(&format!("export --backup archive --before {time}"), 0).await;
+    assert!(!earlier.stderr.contains("--before"), "{}", earlier.stderr);
 
     let server = site.serve("data", &flags).await;
     let is_done = Cell::new(false);

@@ -32,6 +32,11 @@ async fn nested_selects_the_rooms_under_a_room_and_no_longer_name() {
     for command in ["export", "export --backup file"] {
         let done = chat.site.ask(&server, &format!("{command} --room team/7 --nested"), 0).await;
         assert!(done.stderr.contains("exported 2 messages"), "{done:?}");
+        let empty = chat.site.ask(&server, &format!("{command} --room other/7"), 0).await;
+        assert!(
+            empty.stderr.contains("--nested") && !empty.stderr.contains("--before"),
+            "{empty:?}"
+        );
     }
     assert_eq!(chat.erase(&server, "--room team/7").await["first_rooms"], json!(["team/7"]));
     chat.erase(&server, "--room team/7 --nested --yes").await;
