@@ -37,7 +37,9 @@ pub(crate) fn log(config: &Config, rules: &Rules, store: Option<&Store>) {
 /// Why the configured location is probably not the intended one.
 pub(crate) fn warnings(config: &Config, store: &Store) -> Vec<String> {
     let mut warnings = config.archive().map(|_| store.warnings()).unwrap_or_default();
-    warnings.extend(missing_mount(config, store).map(|reason| format!("archive {reason}")));
+    if let Some(reason) = missing_mount(config, store) {
+        warnings.push(format!("a first start would fail: archive {reason}"));
+    }
     warnings
 }
 

@@ -100,7 +100,7 @@ async fn settings_that_would_lose_backups_or_delay_erasure_are_refused() {
     }
     let valid =
         site.run("check-config --archive data2 --data-dir data --backup-every-s 15min", 0).await;
-    assert_has(&valid.stderr, &["mount it, or create it"]);
+    assert_has(&valid.stderr, &["mount it, or create it", "a first start would fail"]);
 
     assert_has(&site.run("restore data", 1).await.stderr, &["no folder with backups"]);
     assert_has(&site.run("restore rules.toml --check", 2).await.stderr, &["is not an archive"]);
