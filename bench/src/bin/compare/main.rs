@@ -321,6 +321,17 @@ mod tests {
     }
 
     #[test]
+    fn idle_rows_with_tls_run_apart_from_the_plain_ones() {
+        let groups = ROWS.chunk_by(Row::runs_with).filter(|group| group.len() > 1);
+        let names: Vec<Vec<_>> =
+            groups.map(|group| group.iter().map(|row| row.name).collect()).collect();
+        assert_eq!(
+            names,
+            [["memory-3", "memory-1"], ["idle-3", "idle-1"], ["idle-tls-3", "idle-tls-1"]]
+        );
+    }
+
+    #[test]
     fn only_a_full_run_writes_the_page() {
         assert!(Options::try_parse_from(["bench", "--write"]).is_ok());
         for part in ["chat", "--only=nats", "--users=20", "--baseline=Cargo.toml"] {
