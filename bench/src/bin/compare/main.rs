@@ -66,7 +66,7 @@ struct Options {
     /// Measure only these systems, separated by commas
     #[arg(long, value_name = "SYSTEM", value_delimiter = ',')]
     only: Vec<System>,
-    /// Also measure this Rollcall binary, in every row
+    /// Also measure this Rollcall binary in every row, with --in-memory
     #[arg(long, value_name = "FILE", value_parser = programs::existing_file)]
     baseline: Option<PathBuf>,
     /// Simulate this many users, rounded up to a multiple of 20 [default: depends on the row]
@@ -112,8 +112,8 @@ RESULTS
 
 REQUIREMENTS
   Redis, NATS, etcd and Chromium are installed from Debian's packages, and Socket.IO and the Yjs servers from npm,
-  where possible. Hocuspocus needs Node.js 22. REDIS_BIN, NATS_BIN, ETCD_BIN, NODE_BIN, CHROMIUM_BIN and SOCKUDO_BIN
-  override the executables on PATH. Missing systems are skipped.
+  where possible. Hocuspocus and Vite need Node.js 22.12 or later. REDIS_BIN, NATS_BIN, ETCD_BIN, NODE_BIN,
+  CHROMIUM_BIN and SOCKUDO_BIN override the executables on PATH. Missing systems are skipped.
   ROLLCALL_BASELINE_BIN adds an earlier release to the chat, broadcast and HTTP rows.
   The chat and broadcast rows need a hard limit of 16,000 open files.";
 
