@@ -66,6 +66,23 @@ mod tests {
         assert_eq!(text.matches("### ").count(), 2, "{text}");
     }
 
+    /// A failed or skipped system adds a note, and a run that was interrupted lacks headings.
+    #[test]
+    fn the_published_section_has_every_heading_and_no_added_text() {
+        let page = fs::read_to_string(format!("{}/../{PAGE}", env!("CARGO_MANIFEST_DIR"))).unwrap();
+        let stamp = page.lines().find_map(|line| line.strip_prefix("*Measured with ")).unwrap();
+        let rows = ROWS.iter().filter(|row| !row.is_optional);
+        let rows: Vec<_> = rows.map(|row| (row, Measured { cells: vec![], others: 0.0 })).collect();
+        let generated = replaced(&page, &render(stamp.trim_end_matches('*'), &rows)).unwrap();
+
+        let is_result = |line: &str| line.starts_with('|') || line.contains("Other processes used");
+        let is_text = |line: &&str| !line.is_empty() && !is_result(line);
+        let expected = generated.lines().filter(is_text);
+        for (found, expected) in page.lines().filter(is_text).zip(expected) {
+            assert_eq!(found, expected, "run `cargo xtask bench --write` again");
+        }
+    }
+
     #[test]
     fn only_the_generated_section_is_replaced() {
         let new = format!("# Title\n{BEGIN}\n\nnew\n\n{END}\nWhy.\n");
