@@ -23,7 +23,7 @@ use crate::{Command, output, settings};
 /// Reads the same flags, environment variables and configuration file as `rollcall serve`. Checks a
 /// gateway instead if the file or a variable sets a log store; the store and broker settings are
 /// not accepted as flags. Also checks the files that the settings refer to: certificate, keys,
-/// tokens, cluster secret and data directory. Prints `ok`, or reports all errors and exits with
+/// tokens, cluster secret and data directory. Prints `ok`, or reports the errors and exits with
 /// status 2. Warnings, each rule's limits and the archive's resolved location go to standard error.
 /// It changes nothing and is safe beside a running server: use it before a restart or SIGHUP. When
 /// run as root, it reads the files as the owner of the data directory.
