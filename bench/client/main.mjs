@@ -63,7 +63,7 @@ const pairs = [
   await startPair("socket.io", [`http://${app.address}`]),
 ];
 
-console.log("| Message | Work | Rollcall, µs | Socket.IO, µs | Ratio |\n|---|---|--:|--:|--:|");
+console.log("| Message | Work | Rollcall, µs | Socket.IO, µs | Median ratio |\n|---|---|--:|--:|--:|");
 for (const payload of PAYLOADS) {
   /** @type {Costs[][]} */
   const results = pairs.map(() => []);
