@@ -327,6 +327,10 @@ fn suite(workspace: &Workspace, name: &str, server: Server) -> Suite {
     if name == "wire" && server == Server::UNOPTIMIZED {
         suite.skipped.extend(ON_RELEASE_ONLY);
     }
+    // These tests step the server's clock through the feature `faults`, which is not shipped.
+    if name == "archive" && server.directory == "release" {
+        suite.skipped.push("clocks::");
+    }
     suite
 }
 

@@ -139,6 +139,19 @@ fn suites_wait_for_the_optimized_build_only_with_all() {
 }
 
 #[test]
+fn only_the_shipped_server_skips_the_tests_that_step_its_clock() {
+    let workspace = workspace();
+    for shipped in [false, true] {
+        let steps = Test { all: true, shipped, ..Test::default() }.select(&workspace).unwrap();
+        let archive = steps.iter().find(|step| step.is_suite("archive")).unwrap();
+        let suite = &archive.suites()[0];
+
+        assert_eq!(suite.contains("clocks::a"), !shipped);
+        assert!(suite.contains("periodic::a"));
+    }
+}
+
+#[test]
 fn the_quick_tests_need_only_compilers() {
     let mut steps = Test::default().select(&workspace()).unwrap();
     let suites: Vec<_> = steps.iter().flat_map(Step::suites).map(|suite| &suite.name).collect();
