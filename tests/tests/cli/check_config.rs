@@ -1,5 +1,5 @@
-//! `rollcall check-config` reports all configuration errors at once, using the same checks as the
-//! server.
+//! `rollcall check-config` reports several configuration errors at once, using the same checks as
+//! the server.
 
 use std::{
     fs::{self, Permissions},
