@@ -18,7 +18,7 @@ use tokio::{
 use tokio_rustls::{
     TlsConnector,
     rustls::{
-        RootCertStore,
+        ClientConfig, NamedGroup, RootCertStore,
         client::Resumption,
         pki_types::{CertificateDer, pem::PemObject as _},
     },
@@ -183,7 +183,14 @@ fn connector(certificate: &Path) -> Result<TlsConnector> {
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_file(certificate)?)?;
 
-    let mut config = crypto::client_builder().with_root_certificates(roots).with_no_client_auth();
+    // `ring` lacks the key exchange of browsers, and would choose P-384, which costs the servers
+    // several times as much, and this process more than all its other work.
+    let mut provider = crypto::provider();
+    provider.kx_groups.retain(|group| group.name() == NamedGroup::X25519);
+
+    let builder = ClientConfig::builder_with_provider(provider.into());
+    let builder = builder.with_safe_default_protocol_versions()?;
+    let mut config = builder.with_root_certificates(roots).with_no_client_auth();
     // Real users do not share TLS sessions.
     config.resumption = Resumption::disabled();
     Ok(Arc::new(config).into())
