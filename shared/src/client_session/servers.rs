@@ -190,6 +190,11 @@ impl Servers {
         self.all.iter().filter(|server| server.direct).count() > 1
     }
 
+    /// Whether the client chooses among gateways, and an advertised URL has led to one.
+    pub(super) fn reaches_gateways(&self) -> bool {
+        self.gateways.is_some() && self.all.iter().any(|server| server.direct)
+    }
+
     /// Lets the ranking alone order the next attempts, after an outage that has hit all gateways.
     pub(super) fn forget_failures(&mut self, now: Instant) {
         for server in self.all.iter_mut().filter(|server| server.away_until <= now) {

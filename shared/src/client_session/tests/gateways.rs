@@ -72,6 +72,44 @@ fn a_lost_standby_is_replaced_behind_a_load_balancer() {
     }
 }
 
+/// A client whose attempts at all but this many gateways have timed out for five minutes, and would
+/// now succeed.
+fn after_crowd(seed: u64, reachable: u64) -> Site {
+    let mut site = Site::new(seed, 6, Route::OneUrl);
+    (reachable + 1..=6).for_each(|node| site.set(node, Gateway::Frozen));
+    site.run(300_000);
+    (1..=6).for_each(|node| site.set(node, Gateway::Up));
+    site
+}
+
+#[test]
+fn standbys_back_off_while_their_attempts_time_out() {
+    for seed in 0..20 {
+        let mut site = after_crowd(seed, 1);
+        assert!(site.attempts <= 30, "{seed}: {}", site.attempts);
+
+        site.run(70_000);
+        assert_eq!(site.held().len(), 3, "{seed}");
+    }
+}
+
+#[test]
+fn the_backoff_of_standbys_delays_neither_a_failover_nor_a_replacement() {
+    for seed in 0..20 {
+        for fault in [Gateway::Stopped, Gateway::Frozen] {
+            let mut site = after_crowd(seed, 1);
+            site.set(1, fault);
+            site.run(20_000);
+            assert_ne!(site.primary(), 1, "{fault:?} {seed}");
+        }
+
+        let mut site = after_crowd(seed, 2);
+        site.set(3 - site.primary(), Gateway::Stopped);
+        site.run(30_000);
+        assert_eq!(site.held().len(), 3, "{seed}");
+    }
+}
+
 #[test]
 fn the_clients_of_a_killed_gateway_do_not_replace_it_at_once() {
     let is_early = |seed: &u64| {
