@@ -76,6 +76,8 @@ pub(crate) struct Context {
     pub(crate) advisory: watch::Sender<Advisory>,
     /// Until when the advisory reports a cut-off, in microseconds of the monotonic clock.
     cut_off_until: AtomicU64,
+    /// The same for a crowd.
+    crowded_until: AtomicU64,
 }
 
 impl Context {
@@ -132,6 +134,7 @@ impl Context {
             drain: watch::Sender::new(None),
             advisory: watch::Sender::default(),
             cut_off_until: AtomicU64::new(0),
+            crowded_until: AtomicU64::new(0),
         })
     }
 
@@ -142,13 +145,18 @@ impl Context {
         self.drain.send_if_modified(|drain| {
             let is_new = drain.is_none();
             if is_new {
-                self.leaving.store(true, Ordering::Relaxed);
-                self.draining.store(true, Ordering::Relaxed);
+                self.stop_accepting();
                 *drain = Some(Drain::new(clock::now(), over));
-                self.advisory.send_modify(|advisory| advisory.is_closing = true);
             }
             is_new
         })
+    }
+
+    /// Begins a drain or a shutdown, and announces that the client connections are about to close.
+    pub(crate) fn stop_accepting(&self) {
+        self.leaving.store(true, Ordering::Relaxed);
+        self.draining.store(true, Ordering::Relaxed);
+        self.advisory.send_modify(|advisory| advisory.is_closing = true);
     }
 
     /// Announces that a gateway has closed its client connections. One that only lags keeps its
@@ -159,10 +167,22 @@ impl Context {
         self.advisory.send_modify(|advisory| advisory.is_closing = true);
     }
 
-    /// Whether this server is draining, or was recently cut off.
+    /// Whether this server is draining or stopping, or was recently cut off.
     pub(crate) fn is_closing(&self) -> bool {
         let is_cut_off = clock::now().as_micros() < self.cut_off_until.load(Ordering::Relaxed);
         is_cut_off || self.draining.load(Ordering::Relaxed)
+    }
+
+    /// Announces that many clients wait for their handshake.
+    pub(crate) fn announce_crowd(&self) {
+        let until = clock::now() + Advisory::INTERVAL;
+        self.crowded_until.store(until.as_micros(), Ordering::Relaxed);
+        self.advisory.send_if_modified(|it| !std::mem::replace(&mut it.is_crowded, true));
+    }
+
+    /// Whether a crowd was recently announced.
+    pub(crate) fn is_crowded(&self) -> bool {
+        clock::now().as_micros() < self.crowded_until.load(Ordering::Relaxed)
     }
 
     /// Announces whether this server postpones the expiry of sessions.

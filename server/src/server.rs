@@ -329,8 +329,10 @@ impl Server {
         let accepting =
             listeners.iter().map(|listener| Box::pin(accept(listener, &incoming, &context)));
 
-        // It outlasts the first wait, because closing connections still get their responses.
+        // These outlast the first wait. Closing connections still get their responses, and closing
+        // a crowd's can take longer than the grace period.
         let mut surveying = Box::pin(service.survey_listeners());
+        let mut advising = Box::pin(service.send_advisories());
 
         // Serve until a shutdown or drain (`None`), or until the backend stops by itself (`Some`).
         let early = tokio::select! {
@@ -346,7 +348,7 @@ impl Server {
             never = context.throttled_log.report_suppressed() => match never {},
             never = context.expire_pusher_activity() => match never {},
             never = context.peer_pool.close_unused() => match never {},
-            never = service.send_advisories() => match never {},
+            never = &mut advising => match never {},
             never = service.watch_for_outages() => match never {},
             never = &mut surveying => match never {},
             () = leave => None,
@@ -355,8 +357,7 @@ impl Server {
         };
         assert!(!matches!(early, Some(Ok(()))), "the backend stopped without a shutdown request");
 
-        context.leaving.store(true, Ordering::Relaxed);
-        context.draining.store(true, Ordering::Relaxed);
+        context.stop_accepting();
         if early.is_none() {
             service.archive.plan_final_backup(&*service.backend, &context);
         }
@@ -366,6 +367,8 @@ impl Server {
         // No timeout is needed, because each thread bounds its own shutdown.
         let ended = async { while threads.next().await.is_some() {} };
         tokio::select! {
+            biased;
+            never = advising => match never {},
             () = ended => {}
             (never, ..) = select_all(rejecting) => match never {},
             never = surveying => match never {},

@@ -127,12 +127,20 @@ impl Handshakes {
         let _ = started.await;
     }
 
-    /// Gives out the turns.
-    pub(crate) async fn run(&self) -> Infallible {
+    /// Gives out the turns, and calls `report_crowd` from time to time while many clients wait.
+    pub(crate) async fn run(&self, report_crowd: impl Fn()) -> Infallible {
+        let mut checked = Instant::now();
         loop {
             while self.is_empty() {
                 self.arrived.notified().await;
             }
+            if checked.elapsed() >= OVERLOAD_WAIT {
+                checked = Instant::now();
+                if self.queue(Lane::Client).borrow().is_crowded() {
+                    report_crowd();
+                }
+            }
+
             for lane in &self.lanes {
                 let Some(waiter) = lane.borrow_mut().pop() else { continue };
                 let _ = waiter.start.send(());
@@ -184,6 +192,17 @@ impl Queue {
         self.served = key.address;
         self.waiters.remove(&key)
     }
+
+    /// Whether many clients have waited long. An address counts once, unless it is exempt from
+    /// limits, so that one client cannot keep absent users online.
+    fn is_crowded(&self) -> bool {
+        let late = self.waiters.iter().filter(|(_, it)| it.since.elapsed() >= OVERLOAD_WAIT);
+        let mut previous = None;
+        let mut clients = late.filter(|(key, _)| {
+            key.address.is_none() || std::mem::replace(&mut previous, key.address) != key.address
+        });
+        clients.nth(CROWD).is_some()
+    }
 }
 
 /// Removes a waiter when dropped.
@@ -202,6 +221,8 @@ impl Drop for Queued<'_> {
 
 /// A wait that shows overload. Peers and health checks may give up after twice this time.
 const OVERLOAD_WAIT: Duration = Duration::from_millis(500);
+/// How many clients of a thread may wait that long before they count as a crowd.
+const CROWD: usize = 32;
 /// How many `Hello` requests of a thread may wait that long before its turns slow down.
 const LATE_HELLOS: usize = 128;
 /// The interval between a lane's turns then. They never stop, because a connection may be a peer's
@@ -227,7 +248,7 @@ mod tests {
             turns.push(turn);
         }
         tokio::time::advance(wait).await;
-        let mut running = pin!(handshakes.run());
+        let mut running = pin!(handshakes.run(|| {}));
         let mut order = Vec::new();
         for round in 1..=turns.len() {
             assert!(poll!(&mut running).is_pending());

@@ -266,7 +266,7 @@ async fn serve_shard(
     }
     let host = Host::new(Rc::clone(&shard), first, peers);
     // As a task of `links`, this would wait behind all busy connections for each turn.
-    let mut turns = Box::pin(host.handshakes.run());
+    let mut turns = Box::pin(host.give_turns());
     let mut arrivals = Box::pin(receive_connections(&mut arrived, links, &host));
     let mut access = shard.context().access_changes();
     loop {
@@ -292,7 +292,7 @@ async fn serve_shard(
     }
     // Handshakes that still wait are refused in their turn, so that their clients move on at once.
     let last = Rc::clone(&host);
-    links.spawn_local(async move { last.handshakes.run().await });
+    links.spawn_local(async move { last.give_turns().await });
     shard.hub.report_progress(&shard.links);
     shard.links.drain();
     // Give in-flight requests a short time to complete before leadership is transferred.

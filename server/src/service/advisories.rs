@@ -48,6 +48,7 @@ impl Service {
     async fn refresh_advisory(&self) {
         self.context.advisory.send_modify(|advisory| {
             advisory.is_closing = self.context.is_closing();
+            advisory.is_crowded = self.context.is_crowded();
             // Clearing first keeps a heartbeat that is granted while the shards report.
             advisory.heartbeat_s = 0;
         });

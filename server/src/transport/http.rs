@@ -511,7 +511,7 @@ mod tests {
         };
         tokio::select! {
             () = serve(Connection { stream, peer, is_inside: false, slot }, Rc::clone(&host)) => panic!("closed"),
-            never = host.handshakes.run() => match never {},
+            never = host.give_turns() => match never {},
             () = requests => {}
         }
     }

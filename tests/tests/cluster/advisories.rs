@@ -60,3 +60,11 @@ async fn a_drain_is_announced_to_the_other_servers() {
         cluster.server(id).wait_for_log("is_closing: true").await;
     }
 }
+
+#[tokio::test]
+async fn a_shutdown_is_announced() {
+    let cluster = Cluster::with(3, FLAGS).await;
+    cluster.server(1).terminate();
+    // The server need not wait until the others have its announcement, but gets it too.
+    cluster.server(1).wait_for_log("is_closing: true").await;
+}

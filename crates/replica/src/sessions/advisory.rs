@@ -19,8 +19,10 @@ pub struct Advisory {
     /// The longest heartbeat interval that the server's clients were granted, in seconds. Zero if
     /// all use the server's own.
     pub heartbeat_s: u32,
-    /// Whether the server is closing its client connections, for a drain or because it is cut off.
+    /// Whether the server is closing its client connections, because it stops or is cut off.
     pub is_closing: bool,
+    /// Whether many clients wait for their handshake, so that any may need long to reconnect.
+    pub is_crowded: bool,
     /// Whether the server leads or coordinates, and postpones expiry for a returning crowd.
     pub is_postponing: bool,
 }
@@ -74,6 +76,10 @@ impl Advisories {
 }
 
 impl Received {
+    pub(super) const fn is_crowded(&self) -> bool {
+        self.advisory.is_crowded
+    }
+
     /// When the server's clients with a slow heartbeat notice that it has failed by `incident`.
     pub(super) fn loss_noticed_by(&self, incident: Instant) -> Option<Instant> {
         if self.advisory.heartbeat_s == 0 {

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use rollcall_shared::time::Instant;
 
-use super::advisory::{Advisories, Received};
+use super::advisory::{Advisories, Advisory, Received};
 use super::{Cause, Identity};
 use crate::fault::{Fault, planted};
 
@@ -24,6 +24,8 @@ pub(crate) struct Timers {
     /// The timers that wait for `held_until`. Postponing all of them changes only that field.
     affected: BTreeSet<(Instant, Identity)>,
     held_until: Instant,
+    /// Until then every new timer is affected, because a server is crowded.
+    crowded_until: Instant,
     /// When each affected session first resumed during the current hold. A busy server can lose its
     /// connection again, so it stays affected. It extends the hold only once, or a single client
     /// could keep all others online.
@@ -46,7 +48,8 @@ impl Timers {
         if cause == Cause::Incident {
             self.resumed.remove(&identity);
         }
-        if cause == Cause::Incident || self.resumed.contains_key(&identity) {
+        let is_incident = cause == Cause::Incident || now < self.crowded_until;
+        if is_incident || self.resumed.contains_key(&identity) {
             self.affected.insert((at, identity));
         } else {
             self.ordinary.insert((at, identity));
@@ -75,6 +78,9 @@ impl Timers {
     pub(crate) fn handle_advisory(&mut self, now: Instant, advisory: &Received) {
         if advisory.begins_closing {
             self.affect_running(now);
+        }
+        if advisory.is_crowded() {
+            self.await_crowd(now);
         }
 
         // After a restart of all servers, only the first clients to return reveal a slow heartbeat.
@@ -132,6 +138,17 @@ impl Timers {
         self.affected.append(&mut self.ordinary);
         // A series of incidents can keep a hold in effect for any time.
         self.resumed.retain(|_, at| now.since(*at) < MAX_POSTPONEMENT);
+    }
+
+    /// Waits for the clients in a server's queue, even if none gets through for a while.
+    fn await_crowd(&mut self, now: Instant) {
+        self.hold_after(now);
+
+        // This walks all timers, so its cost must not grow with the number of crowded servers.
+        if now >= self.crowded_until {
+            self.crowded_until = now + Advisory::INTERVAL;
+            self.affect_running(now);
+        }
     }
 
     /// Waits for clients with a slow heartbeat, which notice a silent server only then.

@@ -3,6 +3,7 @@
 //! axum requires handlers to be `Send`, but a connection is only ever polled on its own thread.
 //! [`SendWrapper`] checks that at run time.
 
+use std::convert::Infallible;
 use std::future::poll_fn;
 use std::pin::pin;
 use std::rc::Rc;
@@ -45,6 +46,10 @@ impl Host {
         let waiting = shard.context().metrics.handshakes_waiting.clone();
         let handshakes = Handshakes::new(waiting, Rc::clone(&shard.links.hellos));
         Rc::new(Self { shard, first, peers, handshakes })
+    }
+
+    pub(crate) async fn give_turns(&self) -> Infallible {
+        self.handshakes.run(|| self.shard.context().announce_crowd()).await
     }
 }
 

@@ -4,7 +4,6 @@ use rollcall_shared::id::{ClientId, NodeId};
 
 use super::*;
 use crate::command::Principal;
-use crate::sessions::advisory::Advisory;
 
 const GRACE: Duration = Duration::from_secs(4);
 
@@ -134,7 +133,25 @@ fn only_the_first_advisory_of_a_drain_affects_the_running_timers() {
     assert_eq!(advisories.cause(second(115), NodeId(1)), Cause::Disconnect);
 }
 
-const SLOW: Advisory = Advisory { heartbeat_s: 25, is_closing: false, is_postponing: false };
+#[test]
+fn a_crowded_server_is_awaited_although_no_session_resumes() {
+    let crowded = Advisory { is_crowded: true, ..Advisory::default() };
+    let mut advisories = Advisories::default();
+    let mut timers = after_incident(0);
+    disconnect(&mut timers, 99, 0);
+    for time in [100, 105, 110] {
+        assert_eq!(timers.poll(second(time)), None);
+        timers.handle_advisory(second(time), advisories.insert(second(time), NodeId(1), crowded));
+        disconnect(&mut timers, time, time);
+    }
+    assert_eq!(timers.next(), Some(second(118)));
+
+    disconnect(&mut timers, 115, 1);
+    assert_eq!(timers.stop(second(115), &user(1)), Some(Cause::Disconnect));
+}
+
+const SLOW: Advisory =
+    Advisory { heartbeat_s: 25, is_closing: false, is_crowded: false, is_postponing: false };
 
 #[test]
 fn a_new_leader_waits_for_a_slow_heartbeat_that_was_recently_granted() {

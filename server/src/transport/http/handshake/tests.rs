@@ -52,7 +52,7 @@ impl Server {
     }
 
     fn give_turns(&self, count: usize) {
-        let mut running = Box::pin(self.host.handshakes.run());
+        let mut running = Box::pin(self.host.give_turns());
         for _ in 0..count {
             assert!((&mut running).now_or_never().is_none());
         }
@@ -289,4 +289,36 @@ async fn waiting_and_slow_clients_give_their_slots_to_new_ones() {
         assert_eq!(slow.read(&mut [0]).await.unwrap(), 0);
     })
     .await;
+}
+
+#[tokio::test]
+async fn a_crowd_is_announced_once_many_addresses_have_waited_long() {
+    let spread = |host| [192, 0, 2, host];
+    let cases: [(&dyn Fn(u8) -> [u8; 4], _, _, _); 5] = [
+        (&spread, 100, 500, true),
+        (&|_| [127, 0, 0, 1], 100, 500, true),
+        (&|host| [192, 0, 2, host % 8], 100, 500, false),
+        (&spread, 20, 500, false),
+        (&spread, 100, 100, false),
+    ];
+    tokio::time::pause();
+
+    for (number, (address, clients, waited_ms, is_crowd)) in cases.into_iter().enumerate() {
+        check(1, async |Server { host, .. }| {
+            let mut running = Box::pin(host.give_turns());
+            assert!((&mut running).now_or_never().is_none());
+            tokio::time::advance(Duration::from_secs(1)).await;
+
+            let turn = |client| host.handshakes.turn(Lane::Client, address(client).into());
+            let mut waiters = Vec::from_iter((0..clients).map(turn).map(Box::pin));
+            assert!(waiters.iter_mut().all(|waiter| waiter.now_or_never().is_none()));
+            tokio::time::advance(Duration::from_millis(waited_ms)).await;
+            assert!(running.now_or_never().is_none());
+
+            let context = host.shard.context();
+            assert_eq!(context.advisory.borrow().is_crowded, is_crowd, "case {number}");
+            assert_eq!(context.is_crowded(), is_crowd, "case {number}");
+        })
+        .await;
+    }
 }
