@@ -76,7 +76,7 @@ pub(crate) struct Context {
     pub(crate) advisory: watch::Sender<Advisory>,
     /// Until when the advisory reports a cut-off, in microseconds of the monotonic clock.
     cut_off_until: AtomicU64,
-    /// The same for a crowd.
+    /// Until when it reports a crowd, in the same unit.
     crowded_until: AtomicU64,
 }
 
@@ -177,7 +177,9 @@ impl Context {
     pub(crate) fn announce_crowd(&self) {
         let until = clock::now() + Advisory::INTERVAL;
         self.crowded_until.store(until.as_micros(), Ordering::Relaxed);
-        self.advisory.send_if_modified(|it| !std::mem::replace(&mut it.is_crowded, true));
+        if !self.advisory.borrow().is_crowded {
+            self.advisory.send_modify(|advisory| advisory.is_crowded = true);
+        }
     }
 
     /// Whether a crowd was recently announced.

@@ -329,8 +329,7 @@ impl Server {
         let accepting =
             listeners.iter().map(|listener| Box::pin(accept(listener, &incoming, &context)));
 
-        // These outlast the first wait. Closing connections still get their responses, and closing
-        // a crowd's can take longer than the grace period.
+        // These outlast the first wait, because closing connections still need them.
         let mut surveying = Box::pin(service.survey_listeners());
         let mut advising = Box::pin(service.send_advisories());
 
@@ -364,6 +363,12 @@ impl Server {
         let _ = stop.send(true);
 
         let rejecting = listeners.iter().map(|listener| Box::pin(reject_connections(listener)));
+        // Closing a crowd's connections can take longer than the grace period. A quick shutdown
+        // needs no advisory, and would only cut off its handshakes with the peers.
+        let advising = async {
+            tokio::time::sleep(QUICK_SHUTDOWN).await;
+            advising.await
+        };
         // No timeout is needed, because each thread bounds its own shutdown.
         let ended = async { while threads.next().await.is_some() {} };
         tokio::select! {
@@ -464,6 +469,8 @@ async fn reject_connections(listener: &Listener) -> Infallible {
 
 /// The minimum duration of a drain.
 const MIN_DRAIN: Duration = Duration::from_millis(500);
+/// A longer shutdown is announced to the other servers.
+const QUICK_SHUTDOWN: Duration = Duration::from_millis(500);
 /// How often the key and certificate files are checked for changes.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
 /// The pause after a failed `accept`, which would most likely fail again at once.

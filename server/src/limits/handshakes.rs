@@ -10,7 +10,7 @@
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv6Addr};
 use std::rc::Rc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
@@ -193,15 +193,23 @@ impl Queue {
         self.waiters.remove(&key)
     }
 
-    /// Whether many clients have waited long. An address counts once, unless it is exempt from
-    /// limits, so that one client cannot keep absent users online.
+    /// Whether many clients have waited long. A site counts once, unless it is exempt from limits,
+    /// because its flood would otherwise keep all absent users online.
     fn is_crowded(&self) -> bool {
-        let late = self.waiters.iter().filter(|(_, it)| it.since.elapsed() >= OVERLOAD_WAIT);
-        let mut previous = None;
-        let mut clients = late.filter(|(key, _)| {
-            key.address.is_none() || std::mem::replace(&mut previous, key.address) != key.address
-        });
-        clients.nth(CROWD).is_some()
+        let is_late = |waiter: &Waiter| waiter.since.elapsed() >= OVERLOAD_WAIT;
+        let late = self.waiters.iter().filter(|(_, waiter)| is_late(waiter));
+        let mut sites: Vec<_> = late.map(|(key, _)| key.address.map(site_of)).collect();
+
+        sites.dedup_by(|site, previous| site.is_some() && site == previous);
+        sites.len() > CROWD
+    }
+}
+
+/// The addresses that one customer of a provider may have: one of IPv4, or a /48 of IPv6.
+fn site_of(address: IpAddr) -> IpAddr {
+    match address {
+        IpAddr::V4(_) => address,
+        IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 80 << 80).into(),
     }
 }
 

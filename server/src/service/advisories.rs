@@ -38,8 +38,11 @@ impl Service {
             self.survey::<IgnoredAny>(&Query::Advisory { from, advisory }).await;
 
             if advisory != Advisory::default() {
-                let _ = timeout_at(repeat_at, own.changed()).await;
-                self.refresh_advisory().await;
+                match timeout_at(repeat_at, own.changed()).await {
+                    // A refresh waits for the shards, which a shutdown keeps busy.
+                    Ok(_) => own.mark_changed(),
+                    Err(_) => self.refresh_advisory().await,
+                }
             }
         }
     }

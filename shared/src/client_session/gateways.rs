@@ -26,7 +26,8 @@ pub(super) struct Gateways {
     entry: Option<LinkId>,
     /// The connections and attempts that count toward the limit.
     held: usize,
-    is_served: bool,
+    /// The connections that respond.
+    responsive: usize,
     /// The end of the random pause after a lost connection or a failed attempt.
     open_at: Instant,
     move_at: Instant,
@@ -44,7 +45,7 @@ impl Gateways {
     /// The earliest time of an attempt. All gateways share one pause, so that a longer list causes
     /// no more attempts. Only a client that is cut off skips it, for the URLs that have worked.
     pub(super) fn open_at(&self, prospect: Prospect) -> Instant {
-        let must_wait = self.is_served || prospect == Prospect::Unknown;
+        let must_wait = self.responsive > 0 || prospect == Prospect::Unknown;
         if must_wait { self.open_at } else { Instant::default() }
     }
 
@@ -113,19 +114,22 @@ impl Session {
     /// Counts the connections and attempts, and pauses if one has ended, so that the clients of a
     /// lost gateway do not replace it at once. Silence counts as a loss while another one responds.
     pub(super) fn count_gateways(&mut self) {
-        let is_served = self.has_responsive_link();
+        let responsive = self.ready_links().filter(|(_, ready)| !ready.path.is_silent()).count();
 
         // Attempts that skip the pause must not renew it, or a dead URL would starve the others.
         let skips_pause = |id| self.primary.is_none() && self.attempts.is_at_known_url(id);
-        let is_lost = |link: &Link| is_served && link.is_silent();
+        let is_lost = |link: &Link| responsive > 0 && link.is_silent();
         let held = self.links.iter().filter(|(id, it)| !is_lost(it) && !skips_pause(*id)).count();
         let Some(gateways) = &mut self.servers.gateways else { return };
 
         if held < gateways.held && gateways.open_at <= self.now {
             gateways.open_at = self.now + self.backoff.delay(u32::MAX, &mut self.random);
         }
+        if responsive < gateways.responsive || responsive >= gateways.limit {
+            self.attempts.end_standby_backoff();
+        }
         gateways.held = held;
-        gateways.is_served = is_served;
+        gateways.responsive = responsive;
     }
 
     pub(super) fn close_surplus_gateways(&mut self) {

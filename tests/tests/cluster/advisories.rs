@@ -62,9 +62,14 @@ async fn a_drain_is_announced_to_the_other_servers() {
 }
 
 #[tokio::test]
-async fn a_shutdown_is_announced() {
+async fn a_slow_shutdown_is_announced() {
     let cluster = Cluster::with(3, FLAGS).await;
-    cluster.server(1).terminate();
-    // The server need not wait until the others have its announcement, but gets it too.
-    cluster.server(1).wait_for_log("is_closing: true").await;
+    let stopping = cluster.server(1);
+    // The server waits for this client's side of the closing handshake.
+    let mut silent = Client::new(stopping).await;
+    silent.call("Hello", json!({})).await;
+
+    stopping.terminate();
+    // It may exit before the others have its advisory, so only its own copy is certain.
+    stopping.wait_for_log("is_closing: true").await;
 }

@@ -142,13 +142,14 @@ impl Timers {
 
     /// Waits for the clients in a server's queue, even if none gets through for a while.
     fn await_crowd(&mut self, now: Instant) {
-        self.hold_after(now);
-
-        // This walks all timers, so its cost must not grow with the number of crowded servers.
         if now >= self.crowded_until {
-            self.crowded_until = now + Advisory::INTERVAL;
             self.affect_running(now);
         }
+        self.crowded_until = now + 2 * Advisory::INTERVAL;
+        self.hold_after(now);
+
+        // All sessions are affected meanwhile, and a crowd can last for any time.
+        self.resumed.clear();
     }
 
     /// Waits for clients with a slow heartbeat, which notice a silent server only then.

@@ -86,7 +86,7 @@ fn after_crowd(seed: u64, reachable: u64) -> Site {
 fn standbys_back_off_while_their_attempts_time_out() {
     for seed in 0..20 {
         let mut site = after_crowd(seed, 1);
-        assert!(site.attempts <= 30, "{seed}: {}", site.attempts);
+        assert!(site.attempts <= 40, "{seed}: {}", site.attempts);
 
         site.run(70_000);
         assert_eq!(site.held().len(), 3, "{seed}");
@@ -101,12 +101,16 @@ fn the_backoff_of_standbys_delays_neither_a_failover_nor_a_replacement() {
             site.set(1, fault);
             site.run(20_000);
             assert_ne!(site.primary(), 1, "{fault:?} {seed}");
-        }
 
-        let mut site = after_crowd(seed, 2);
-        site.set(3 - site.primary(), Gateway::Stopped);
-        site.run(30_000);
-        assert_eq!(site.held().len(), 3, "{seed}");
+            let mut site = after_crowd(seed, 2);
+            let standby = 3 - site.primary();
+            site.set(standby, fault);
+            site.run(5000);
+            site.raise_alarm(standby);
+            site.run(25_000);
+            let others = site.held().into_iter().filter(|node| *node != standby);
+            assert_eq!(others.count(), 3, "{fault:?} {seed}");
+        }
     }
 }
 

@@ -139,15 +139,15 @@ fn a_crowded_server_is_awaited_although_no_session_resumes() {
     let mut advisories = Advisories::default();
     let mut timers = after_incident(0);
     disconnect(&mut timers, 99, 0);
-    for time in [100, 105, 110] {
+    for time in [100, 104, 110] {
         assert_eq!(timers.poll(second(time)), None);
         timers.handle_advisory(second(time), advisories.insert(second(time), NodeId(1), crowded));
-        disconnect(&mut timers, time, time);
+        disconnect(&mut timers, time + 1, time);
     }
     assert_eq!(timers.next(), Some(second(118)));
 
-    disconnect(&mut timers, 115, 1);
-    assert_eq!(timers.stop(second(115), &user(1)), Some(Cause::Disconnect));
+    disconnect(&mut timers, 120, 1);
+    assert_eq!(timers.stop(second(120), &user(1)), Some(Cause::Disconnect));
 }
 
 const SLOW: Advisory =

@@ -293,13 +293,15 @@ async fn waiting_and_slow_clients_give_their_slots_to_new_ones() {
 
 #[tokio::test]
 async fn a_crowd_is_announced_once_many_addresses_have_waited_long() {
-    let spread = |host| [192, 0, 2, host];
-    let cases: [(&dyn Fn(u8) -> [u8; 4], _, _, _); 5] = [
-        (&spread, 100, 500, true),
-        (&|_| [127, 0, 0, 1], 100, 500, true),
-        (&|host| [192, 0, 2, host % 8], 100, 500, false),
-        (&spread, 20, 500, false),
-        (&spread, 100, 100, false),
+    // The clients' addresses, their count, their wait, and whether they are a crowd.
+    let cases = [
+        ("192.0.2.N", 100, 500, true),
+        ("2001:db8:N::1", 100, 500, true),
+        ("127.0.0.1", 100, 500, true),
+        ("192.0.2.1", 100, 500, false),
+        ("2001:db8:0:N::1", 100, 500, false),
+        ("192.0.2.N", 20, 500, false),
+        ("192.0.2.N", 100, 100, false),
     ];
     tokio::time::pause();
 
@@ -309,7 +311,8 @@ async fn a_crowd_is_announced_once_many_addresses_have_waited_long() {
             assert!((&mut running).now_or_never().is_none());
             tokio::time::advance(Duration::from_secs(1)).await;
 
-            let turn = |client| host.handshakes.turn(Lane::Client, address(client).into());
+            let from = |client: u8| address.replace('N', &client.to_string()).parse().unwrap();
+            let turn = |client| host.handshakes.turn(Lane::Client, from(client));
             let mut waiters = Vec::from_iter((0..clients).map(turn).map(Box::pin));
             assert!(waiters.iter_mut().all(|waiter| waiter.now_or_never().is_none()));
             tokio::time::advance(Duration::from_millis(waited_ms)).await;
