@@ -34,7 +34,7 @@ struct Options {
     #[arg(long, value_name = "COUNT", value_parser = value_parser!(u32).range(1..))]
     users: Option<u32>,
     /// Run these events after the arrival, separated by commas. Socket.IO has only `restart`
-    #[arg(long, value_delimiter = ',', default_value = "kill,add,rolling,outage,restart")]
+    #[arg(long, value_delimiter = ',', default_value = "rolling,outage,restart,add,kill")]
     events: Vec<Event>,
     /// Connect the users with TLS
     #[arg(long)]
@@ -78,7 +78,7 @@ enum Event {
     Arrival,
     /// The leader or coordinator gets SIGKILL
     Kill,
-    /// A new gateway starts, and replaces a killed one. On the cluster, the killed server returns
+    /// A new gateway starts, which replaces a killed one. Only gateways have this event
     Add,
     /// Each server in turn gets SIGTERM, and restarts
     Rolling,
@@ -212,7 +212,12 @@ impl Options {
 impl System {
     /// Whether the system can run this event after the arrival.
     fn has(self, event: Event) -> bool {
-        event == Event::Restart || event != Event::Arrival && self != Self::SocketIo
+        match event {
+            Event::Arrival => false,
+            Event::Add => self == Self::Gateways,
+            Event::Kill | Event::Rolling | Event::Outage => self != Self::SocketIo,
+            Event::Restart => true,
+        }
     }
 }
 

@@ -84,7 +84,6 @@ impl Row {
         match (self.event, system) {
             (Event::Arrival, _) => "Arrival".to_owned(),
             (Event::Kill, _) => "Killed server".to_owned(),
-            (Event::Add, System::Cluster) => format!("Returned server, {share}"),
             (Event::Add, _) => format!("Added gateway, {share}"),
             (Event::Rolling, _) => "Rolling restart".to_owned(),
             (Event::Outage, System::Cluster) => "Outage of the majority".to_owned(),

@@ -135,9 +135,8 @@ impl Servers {
 
     /// Runs an event, and returns when its last process has been started or killed.
     pub(crate) async fn apply(&mut self, event: Event, options: &Options) -> Result {
-        let is_new_gateway = event == Event::Add && self.system == System::Gateways;
         if let Some(mut killed) = self.killed.take()
-            && !is_new_gateway
+            && event != Event::Add
         {
             killed.begin_restart();
             self.rollcall.push(killed);
@@ -146,8 +145,8 @@ impl Servers {
 
         match event {
             Event::Kill => self.kill_leader().await?,
-            Event::Add if is_new_gateway => self.add_gateway().await,
-            Event::Arrival | Event::Add => {}
+            Event::Add => self.add_gateway().await,
+            Event::Arrival => {}
             Event::Rolling => self.restart_in_turn().await,
             Event::Outage => self.interrupt_store(Duration::from_secs(options.outage)).await,
             Event::Restart => self.restart_everything().await,
