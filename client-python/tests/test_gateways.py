@@ -16,9 +16,10 @@ NO_QUORUM = {"code": "no_quorum", "message": "", "retry": True}
 class Site:
     """One client with a subscription and a token callback, and the gateways that it can reach."""
 
-    def __init__(self, seed, route, size=6, stopped=()):
+    def __init__(self, seed, route, size=6, stopped=(), frozen=()):
         self.route = route
         self.states = dict.fromkeys(range(1, size + 1), "up") | dict.fromkeys(stopped, "stopped")
+        self.states |= dict.fromkeys(frozen, "frozen")
         urls = {"all urls": [f"ws://{node}" for node in self.states], "one url": ["ws://1"]}.get(route, [BALANCER])
         self.session = Session(urls, "me", Random(seed), 0.0, 0, renews_token=True)
         self.random = Random(f"balancer {seed}")
@@ -158,6 +159,28 @@ class Gateways(unittest.TestCase):
                     site.push("ServerLost", node=node)
                 site.run(25)
                 self.assertGreaterEqual(len(set(site.held()) - set(lost)), len(before), (route, fault, seed))
+
+    def test_standbys_back_off_while_their_attempts_time_out(self):
+        for seed in range(10):
+            site = Site(seed, "one url", frozen=range(2, 7))
+            site.run(140)
+            self.assertLessEqual(site.attempts, 40, seed)
+
+            site.states = dict.fromkeys(site.states, "up")
+            site.run(70)
+            self.assertEqual(len(site.held()), 3, seed)
+
+    def test_the_backoff_of_standbys_delays_no_replacement(self):
+        for fault in ("stopped", "frozen"):
+            for seed in range(10):
+                site = Site(seed, "one url", frozen=range(3, 7))
+                site.states = dict.fromkeys(site.states, "up")
+                standby = 3 - site.primary()
+                site.set(standby, fault)
+                site.run(5)
+                site.push("ServerLost", node=standby)
+                site.run(25)
+                self.assertEqual(len(set(site.held()) - {standby}), 3, (fault, seed))
 
     def test_added_gateways_get_half_of_their_share_within_five_minutes(self):
         for route, size in (("all urls", 7), ("all urls", 12), ("balanced", 7), ("private", 12)):

@@ -23,6 +23,7 @@ class Gateways:
         self.limit = min(max(limit, 2), MOST_CONNECTIONS)
         self.held = 0
         """The connections and attempts that count toward the limit."""
+        self.responsive = 0
         self.open_at = -inf
         """The end of the pause after a lost connection or a failed attempt. All gateways share it."""
         self.move_at = -inf

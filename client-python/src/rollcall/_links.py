@@ -219,7 +219,10 @@ class Links:
         held = len(self._all) - (len(self.ready()) - responsive if responsive else 0)
         if held < gateways.held and gateways.open_at <= now:
             gateways.open_at = now + delay_s(MANY, self._random)
+        if responsive < gateways.responsive or responsive >= gateways.limit:
+            self._opening.end_standby_backoff()
         gateways.held = held
+        gateways.responsive = responsive
 
     def _take_move(self, now: float, healthy: int, primary: Link | None) -> Server | None:
         """At random times, the target of one connection that may replace a standby."""
@@ -366,6 +369,8 @@ class Links:
         server.retry_at = max(now + pause_s, server.away_until)
         if not link.is_ready:
             self._opening.handle_failure(link.id, server.was_silent, link.started_at + pause_s)
+            if server.was_silent and is_served and self._servers.reaches_gateways():
+                self._opening.back_off_standbys(now)
         elif link.is_closed_by_peer or server.was_silent or not is_served:
             self.release_standbys()
             self.begin_pass(now)

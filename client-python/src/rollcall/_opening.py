@@ -31,6 +31,8 @@ CONNECT_ROUND_TRIPS = 6
 """The most round trips up to a `Welcome`: DNS, TCP, two for TLS 1.2, the upgrade and `Hello`."""
 LONGEST_EXPLAINED_CONNECT_S = 3.0
 """A round trip that would explain more may itself be the result of an overload."""
+FROZEN_GATEWAYS = 2
+"""This many timeouts may be frozen gateways. More suggest that all are busy."""
 STANDBY_DELAY_S = (1.0, 3.0)
 BUSY_STANDBY_DELAY_S = (10.0, 60.0)
 
@@ -56,6 +58,8 @@ class Opening:
         """The attempts since the first pass began. One at an unknown URL counts only when it fails."""
         self._failures = 0
         self._timeouts = 0
+        self._standby_timeouts = 0
+        """The attempts at further gateways that have timed out, since the client last lost one or had enough."""
         self._healthy_since: float | None = None
         self._closed_at = -inf
         self._is_newcomer = True
@@ -167,6 +171,17 @@ class Opening:
         self._slow_return_s = took_s if is_busy and may_be_line else inf
         self.standbys_at = now + self._random.uniform(*(BUSY_STANDBY_DELAY_S if is_busy else STANDBY_DELAY_S))
         return is_busy
+
+    def back_off_standbys(self, now: float) -> None:
+        """Takes a timeout at a further gateway. In a crowd, standbys would take the turns of users who have none."""
+        self._standby_timeouts += 1
+        if self._standby_timeouts > FROZEN_GATEWAYS:
+            self.standbys_at = max(self.standbys_at, now + self._random.uniform(*BUSY_STANDBY_DELAY_S))
+
+    def end_standby_backoff(self) -> None:
+        if self._standby_timeouts > FROZEN_GATEWAYS:
+            self.standbys_at = -inf
+        self._standby_timeouts = 0
 
     def note_lost_round_trip(self, round_trip_s: float) -> None:
         """Records the round trip of a lost connection, if it was measured."""

@@ -102,6 +102,11 @@ class Servers:
         """Whether the advertised URLs lead to their servers. One may also be a load balancer's."""
         return sum(self._all[url].was_reached for url in set(self._members.values())) > 1
 
+    def reaches_gateways(self) -> bool:
+        """Whether the client chooses among gateways, and has reached one at a URL that they do not all share."""
+        urls = set(self._members.values())
+        return self.gateways is not None and len(urls) > 1 and any(self._all[url].was_reached for url in urls)
+
     def forget_failures(self, now: float) -> None:
         """Lets the ranking alone order the next attempts, after an outage that has hit all gateways."""
         for server in self._all.values():
