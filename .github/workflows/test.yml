@@ -17,7 +17,7 @@ jobs:
   # Together, the groups run every check of `cargo xtask test --all`, on the development and release builds.
   linux:
     runs-on: ubuntu-latest
-    timeout-minutes: 90
+    timeout-minutes: 120
     env:
       MORE_CASES: 1
       ALL_CASES: 1

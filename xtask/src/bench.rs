@@ -3,7 +3,7 @@
 //!
 //! The workloads and measurements are in `bench/src/bin/compare`.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use crate::process::{Result, Task};
@@ -12,10 +12,7 @@ use crate::{dev, npm, tools, web};
 
 /// Prepares the servers and runs the comparison benchmark with `args`.
 pub(crate) fn run(workspace: &Workspace, args: Vec<String>) -> Result<ExitCode> {
-    let mut program =
-        Task::words("cargo run --locked --quiet --profile search --package rollcall-bench")
-            .args(["--no-default-features", "--bin", "compare", "--"])
-            .env("ROLLCALL_BIN", workspace.binary("release").display().to_string());
+    let mut program = comparison(&workspace.binary("release"));
     if !args.iter().any(|arg| ["--help", "-h", "--list"].contains(&arg.as_str())) {
         // The server embeds whichever browser client was built last, and `page-load` measures it.
         web::run(workspace)?;
@@ -35,6 +32,13 @@ pub(crate) fn run(workspace: &Workspace, args: Vec<String>) -> Result<ExitCode> 
         program = program.env("PATH", format!("{path}:{}", tools::SERVERS));
     }
     program.args(args).status(&workspace.root)
+}
+
+/// The comparison benchmark of this Rollcall binary, without its arguments.
+pub(crate) fn comparison(server: &Path) -> Task {
+    Task::words("cargo run --locked --quiet --profile search --package rollcall-bench")
+        .args(["--no-default-features", "--bin", "compare", "--"])
+        .env("ROLLCALL_BIN", server.display().to_string())
 }
 
 /// `cargo xtask bench-crowd`. Only its users are optimized, so that the rest shares the build of

@@ -7,6 +7,7 @@
 //! results. Size budgets belong there too, so that they never fail a user's build.
 
 pub(crate) mod check;
+pub(crate) mod profile_guided;
 mod registries;
 
 use std::fs;
@@ -23,6 +24,9 @@ pub(crate) struct Dist {
     /// Pack this binary instead of building one; omits the Debian package
     #[arg(long, value_name = "FILE")]
     binary: Option<PathBuf>,
+    /// Skip profile-guided optimization, which almost doubles the build time on Linux
+    #[arg(long, conflicts_with = "binary")]
+    plain: bool,
 }
 
 impl Dist {
@@ -36,7 +40,11 @@ impl Dist {
             pack(workspace, &std::path::absolute(binary)?, &third_party, &dist)?;
         } else {
             web::run(workspace)?;
-            dev::build_release(workspace)?;
+            if self.plain {
+                dev::build_release(workspace)?;
+            } else {
+                profile_guided::build(workspace)?;
+            }
             build(workspace, "release", &third_party, &dist)?;
         }
         for entry in fs::read_dir(&dist)?.chain(fs::read_dir(dist.join(REGISTRY))?) {

@@ -48,8 +48,8 @@ pub(crate) struct Test {
     /// Run one group of steps; with --ci or --all, that part of their run
     #[arg(long, conflicts_with = "filter")]
     group: Option<Group>,
-    /// Build the tested packages exactly as `dist` does, with link-time optimization; takes several
-    /// minutes longer
+    /// Build the tested packages exactly as `dist` does, with link-time and profile-guided
+    /// optimization; takes about half an hour longer
     #[arg(long)]
     shipped: bool,
     /// Print the steps and what they would install, without running them

@@ -189,7 +189,7 @@ fn builds(profile: &'static str, build: Build) -> [Step; 12] {
         build.cargo_with_bench(it, "test --bin figures --bin compare").run(&it.root)
     };
     let optimized = move |it: &Workspace| match profile {
-        "release" => dev::build_release(it),
+        "release" => dist::profile_guided::build(it),
         _ => Build::Optimized.cargo(it, "build --bin rollcall").run(&it.root),
     };
     [

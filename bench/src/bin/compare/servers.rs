@@ -12,6 +12,7 @@ use std::{
 };
 
 use rollcall_io::crypto;
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
 use tokio_rustls::rustls::{ClientConfig, RootCertStore, client::Resumption};
 
@@ -347,17 +348,25 @@ impl Servers {
 impl Drop for Servers {
     fn drop(&mut self) {
         for (_, child) in &mut self.processes {
-            let _ = child.kill();
+            // An instrumented server writes its profile only in an orderly exit.
+            if env::var_os(PROFILE_FILE).is_some() && matches!(child.try_wait(), Ok(None)) {
+                let _ = kill_process(Pid::from_child(child), Signal::TERM);
+            } else {
+                let _ = child.kill();
+            }
             let _ = child.wait();
         }
     }
 }
 
-/// A command that inherits only `PATH`, so that a variable such as `REDIS_URL` cannot redirect a
-/// server.
+/// The variable that tells an instrumented server where to write its profile.
+const PROFILE_FILE: &str = "LLVM_PROFILE_FILE";
+
+/// A command that inherits few variables, so that one such as `REDIS_URL` cannot redirect a server.
 pub(crate) fn command(program: &Path, arguments: &str) -> Command {
     let mut command = Command::new(program);
-    command.env_clear().envs(env::var_os("PATH").map(|path| ("PATH", path)));
+    let inherited = ["PATH", PROFILE_FILE].map(|name| Some((name, env::var_os(name)?)));
+    command.env_clear().envs(inherited.into_iter().flatten());
     command.args(arguments.split_whitespace()).stdin(Stdio::null());
     command
 }
