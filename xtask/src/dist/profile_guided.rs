@@ -1,6 +1,6 @@
 //! Builds the binary of the Linux packages with profile-guided optimization (decision 0067).
 //!
-//! Each build trains anew, because a profile fits only the source and compiler that produced it.
+//! Each build records a new profile, because a profile is specific to its source and compiler.
 
 use std::fs;
 use std::path::{Path, PathBuf};
