@@ -60,8 +60,7 @@ const STAGGER: Duration = Duration::from_millis(250);
 
 #[cfg(test)]
 mod tests {
-    use tokio::net::{TcpListener, TcpSocket};
-    use tokio::time::{Instant, timeout};
+    use tokio::time::Instant;
 
     use super::*;
 
@@ -96,6 +95,9 @@ mod tests {
     #[cfg(target_os = "linux")]
     #[tokio::test]
     async fn a_socket_that_drops_packets_is_passed() {
+        use tokio::net::{TcpListener, TcpSocket};
+        use tokio::time::timeout;
+
         let silent = TcpSocket::new_v4().unwrap();
         silent.bind(([127, 0, 0, 1], 0).into()).unwrap();
         let silent = silent.listen(0).unwrap();
