@@ -1,5 +1,7 @@
 //! A common interface to etcd and PostgreSQL, for tests that run against both log stores.
 
+use std::time::Duration;
+
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde_json::json;
 
@@ -12,6 +14,9 @@ pub trait LogStore {
 
     /// The log store's listen addresses, as they appear in the `--log` flag.
     fn members(&self) -> String;
+
+    /// Crashes a store of one member, and restarts it after `outage`.
+    fn crash_for(&mut self, outage: Duration) -> impl Future<Output = ()>;
 
     /// Trims all existing log entries.
     fn trim_all(&self) -> impl Future<Output = ()>;
@@ -27,6 +32,12 @@ impl LogStore for Etcd {
 
     fn members(&self) -> String {
         self.members()
+    }
+
+    async fn crash_for(&mut self, outage: Duration) {
+        self.kill(0);
+        tokio::time::sleep(outage).await;
+        self.restart_member(0).await;
     }
 
     async fn trim_all(&self) {
@@ -65,6 +76,12 @@ impl LogStore for Postgres {
 
     fn members(&self) -> String {
         self.members()
+    }
+
+    async fn crash_for(&mut self, outage: Duration) {
+        self.crash();
+        tokio::time::sleep(outage).await;
+        self.start_again().await;
     }
 
     async fn trim_all(&self) {

@@ -1,13 +1,15 @@
 //! `cargo xtask upgrade`: performs a rolling upgrade with a rollback before and after its end,
-//! while clients write, read, subscribe, change room state and fill archived rooms. It then kills
-//! three leaders, verifies the kept backups, and restores the last one. It does so in a cluster,
-//! and in gateways on etcd and on PostgreSQL. Clients and peers use TLS.
+//! while clients write, read, subscribe, change room state and fill archived rooms. While the
+//! versions are mixed, the store or the majority is down once. It then kills three leaders,
+//! verifies the kept backups, and restores the last one. It does so in a cluster, and in gateways
+//! on etcd and on PostgreSQL. Clients and peers use TLS.
 //!
 //! This module orders the steps. [`Witness`] checks that no acknowledged write is lost and that no
 //! response or event is wrong. `ROLLCALL_BIN` names the older binary, of release bccc726c or later,
 //! and the first argument the newer one. Further arguments select among the backends.
 
 mod backups;
+mod surveys;
 
 use std::{
     collections::BTreeMap,
@@ -22,6 +24,7 @@ use std::{
 };
 
 use rollcall_tests::{
+    be_patient,
     cluster::Cluster,
     etcd::{CERTIFICATE, Etcd, KEY, certificates},
     http::{Metrics, get_as_operator, wait_for_backup},
@@ -74,6 +77,9 @@ const FILLING_MESSAGES: usize = 750;
 /// second.
 const ABSENCE: Duration = Duration::from_secs(5);
 
+/// Longer than a gateway's lease, and than the time after which it closes its connections.
+const OUTAGE: Duration = Duration::from_secs(20);
+
 /// The releases whose storage format is older than this version's. A finished upgrade from any
 /// other is reversible.
 const OLDER_FORMATS: [&str; 3] = ["0.4.0", "0.5.0", "0.6.0"];
@@ -91,6 +97,7 @@ async fn main() -> ExitCode {
         return ExitCode::FAILURE;
     }
 
+    be_patient();
     let folder = certificates();
     let config = write_config(folder.path());
     let mut longest = Duration::ZERO;
@@ -105,8 +112,8 @@ async fn main() -> ExitCode {
         let tunneled = [&flags[..], &[TUNNEL_FLAG]].concat();
         let Finished { chat, history, longest_gap } = match backend {
             "cluster" => upgrade_cluster(&binaries, &tunneled).await,
-            "etcd" => upgrade_gateways(&binaries, &Etcd::start(1).await, &tunneled).await,
-            _ => upgrade_gateways(&binaries, &Postgres::start().await, &tunneled).await,
+            "etcd" => upgrade_gateways(&binaries, &mut Etcd::start(1).await, &tunneled).await,
+            _ => upgrade_gateways(&binaries, &mut Postgres::start().await, &tunneled).await,
         };
         longest = longest.max(longest_gap);
 
@@ -165,8 +172,10 @@ struct Finished {
 
 async fn upgrade_cluster(Binaries { older, newer }: &Binaries, flags: &[&str]) -> Finished {
     let mut run = Run::start(Cluster::on_disk(3, flags).await).await;
+    run.replace(1, newer, "server 1 is upgraded").await;
+    run.interrupt_majority().await;
+
     let steps = [
-        (1, newer, "server 1 is upgraded"),
         (3, newer, "server 3 is upgraded, which led"),
         (3, older, "server 3 goes back"),
         (1, older, "server 1 goes back"),
@@ -190,7 +199,7 @@ async fn upgrade_cluster(Binaries { older, newer }: &Binaries, flags: &[&str]) -
 /// switch the format.
 async fn upgrade_gateways(
     Binaries { older, newer }: &Binaries,
-    log_store: &impl LogStore,
+    log_store: &mut impl LogStore,
     flags: &[&str],
 ) -> Finished {
     let logs = vec![log_store.address("upgrade"); 3];
@@ -209,6 +218,7 @@ async fn upgrade_gateways(
     run.check(2, "the old gateways 2 and 3 return from a pause").await;
 
     run.replace(2, newer, "gateway 2 is upgraded").await;
+    run.interrupt_store(log_store).await;
     run.cluster.terminate(3);
     run.cluster.exited(3).await;
     run.serve_without(&[3]).await;
@@ -282,7 +292,37 @@ impl Run {
         commit_and_edit(&self.cluster, id, self.history.len(), step).await;
         self.history.push(step);
         check_room(&self.cluster, &self.history).await;
+        surveys::check_listeners(&self.cluster, &format!("live-{}", self.history.len())).await;
         gap
+    }
+
+    async fn interrupt_majority(&mut self) {
+        self.witness.reset_longest_gap();
+        self.cluster.kill9(2);
+        self.cluster.kill9(3);
+        tokio::time::sleep(OUTAGE).await;
+
+        self.cluster.restart_all(&[2, 3]).await;
+        self.cluster.wait_ready().await;
+        self.check(1, "the old servers 2 and 3 return from an outage").await;
+    }
+
+    /// Checks that an upgraded gateway keeps a connection only if all others confirm the outage.
+    async fn interrupt_store(&mut self, log_store: &mut impl LogStore) {
+        let is_confirmed = surveys::participants(&self.cluster).await == ALL;
+        let mut client = Client::new(self.cluster.server(1)).await;
+        client.call("Hello", json!({})).await;
+
+        self.witness.reset_longest_gap();
+        log_store.crash_for(OUTAGE).await;
+        self.cluster.wait_ready().await;
+
+        if is_confirmed {
+            client.call("Ping", json!({})).await;
+        } else {
+            client.expect_close(4002).await;
+        }
+        self.check(1, "the store returns from an outage").await;
     }
 
     /// Keeps the load on the other gateways until the leases of those in `absent` have been gone
