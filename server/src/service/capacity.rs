@@ -1,5 +1,5 @@
-//! This server's memory and disk: the refusal of growth, and the warnings and metrics that precede
-//! it. docs/internals/memory.md lists what grows.
+//! This server's memory, disk and connections: the refusal of growth, and the warnings and metrics
+//! that precede it. docs/internals/memory.md lists what grows.
 
 use std::time::Duration;
 
@@ -70,6 +70,23 @@ impl Service {
 
     pub(super) fn refuses_readers(&self) -> bool {
         self.context.memory.lacks_reserve() && self.context.metrics.connections() > FEW_USERS as u64
+    }
+
+    /// Whether this gateway keeps its remaining places for clients that have no connection. Those
+    /// would otherwise be locked out by the standbys that replace a lost gateway's.
+    pub(super) fn refuses_standbys(&self) -> bool {
+        let config = &self.context.config;
+        let reserve = config.tuning.max_connections / CONNECTIONS_PER_RESERVED;
+        config.log.is_some() && self.links.available_permits() < reserve
+    }
+
+    /// Counts and logs the refusal of a standby connection, and returns its error.
+    pub(super) fn refuse_standby(&self) -> Error {
+        self.context.metrics.limited("max_connections");
+        let warning = "connection limit reached for standby connections; add a gateway, or raise \
+                       max_connections and the limit of open files";
+        self.context.throttled_log.warn("standbys", warning);
+        error_texts::no_place_for_standby()
     }
 
     /// Tells the guard how much data fits, and forgets the oldest ended sessions while the memory
@@ -176,6 +193,8 @@ fn needs_reserve(database: &Database, write: Operation<'_>) -> bool {
 /// So few connections, sessions or registrations do not fill the memory, and a back end may need
 /// one to delete data.
 const FEW_USERS: usize = 100;
+/// A gateway reserves 2% of its connections.
+const CONNECTIONS_PER_RESERVED: usize = 50;
 /// Visitors add a few megabytes at most in this time.
 const TEND_INTERVAL: Duration = Duration::from_secs(1);
 /// The space for preallocated journal segments and for a restart.

@@ -32,7 +32,12 @@ pub(crate) struct Sessions<'a> {
 
 impl Sessions<'_> {
     /// Binds the connection to the client id of its first message, and refuses any other id.
-    pub(crate) fn bind(&self, link: &Link, origin: Option<&ClientId>) -> Result<(), Error> {
+    pub(crate) fn bind(
+        &self,
+        link: &Link,
+        origin: Option<&ClientId>,
+        kind: Option<RequestKind>,
+    ) -> Result<(), Error> {
         let mut state = link.state();
         match (&state.client, origin) {
             (Some(_), None) => Ok(()),
@@ -45,8 +50,11 @@ impl Sessions<'_> {
                 state.client = Some(client.clone());
                 drop(state);
                 // A connection keeps its client's session alive as soon as the client is known,
-                // even if it only does lookups. With authentication, that is after `Hello`.
-                if !self.service.context.requires_token() {
+                // even if it only does lookups. With authentication, or on a gateway that may
+                // refuse it as a standby, that is after `Hello`.
+                let may_be_refused =
+                    kind == Some(RequestKind::Hello) && self.service.refuses_standbys();
+                if !self.service.context.requires_token() && !may_be_refused {
                     self.announce_link(link);
                 }
                 Ok(())
@@ -155,6 +163,18 @@ impl Sessions<'_> {
         let mut state = link.state();
         let session = state.client.as_ref().and_then(|client| directory.live_session(client));
         state.is_admitted |= session.is_some();
+    }
+
+    /// Returns the client id if this new connection takes one of a gateway's reserved places, and
+    /// may be a standby. Clients that do not choose gateways are exempt, because some of them hold
+    /// one connection, and their previous one may still be recorded.
+    pub(super) fn client_in_reserve(&self, link: &Link) -> Option<ClientId> {
+        let state = link.state();
+        let is_new = !state.is_admitted && !state.linked && !state.borrows_session;
+        if !is_new || !state.chooses_gateways || !self.service.refuses_standbys() {
+            return None;
+        }
+        state.client.clone()
     }
 
     fn borrow_session(&self, link: &Link, request: RequestId, session: SessionNumber) {

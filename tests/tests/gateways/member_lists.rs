@@ -5,7 +5,7 @@ use rollcall_tests::{
     etcd::Etcd,
     http::Metrics,
     server::{Server, StorageMode},
-    wire::{Client, settles},
+    wire::{Client, failed, settles, succeeded},
 };
 use serde_json::{Value, json};
 
@@ -53,6 +53,59 @@ async fn a_client_with_all_urls_holds_three_gateways_and_replaces_a_killed_one()
     let held = three_connected(&cluster).await;
     cluster.kill9(held[0]);
     three_connected(&cluster).await;
+}
+
+#[tokio::test]
+async fn a_gateway_keeps_its_last_places_for_clients_without_a_connection() {
+    let etcd = Etcd::start(1).await;
+    let stores = vec![etcd.address("it"); 2];
+    // The reserve has five places, of which a connection between the gateways may take one.
+    let flags = ["--max-connections=250", "--session-grace-ms=120000"];
+    let mut cluster = Cluster::of_gateways_with(&stores, StorageMode::Memory, &flags).await;
+    let mut user = Client::new(cluster.server(2)).await;
+    user.register("ann", 1).await;
+
+    let _crowd = connect_many(cluster.server(1), 241).await;
+    let mut other = Client::new(cluster.server(2)).await;
+    other.register("bob", 1).await;
+    let mut admitted = Client::with_id(cluster.server(1), other.id()).await;
+    succeeded("Hello", &greet(&mut admitted).await);
+
+    let _more = connect_many(cluster.server(1), 3).await;
+    let mut standby = Client::with_id(cluster.server(1), user.id()).await;
+    failed("overloaded", &greet(&mut standby).await);
+    assert!(standby.close_code().await.is_some());
+
+    // The client's only connection is now that of a departed gateway.
+    cluster.kill9(2);
+    cluster.server(1).wait_for_log("gateway left gateway=2").await;
+    let mut returned = Client::with_id(cluster.server(1), user.id()).await;
+    succeeded("Hello", &greet(&mut returned).await);
+    assert!(returned.is_online("ann").await);
+
+    // A token renewal needs no new place.
+    succeeded("Hello", &greet(&mut admitted).await);
+}
+
+async fn connect_many(server: &Server, count: usize) -> Vec<Client> {
+    let mut clients = Vec::new();
+    for _ in 0..count {
+        let mut client = Client::anonymous(server).await;
+        client.call("Ping", json!({})).await;
+        clients.push(client);
+    }
+    clients
+}
+
+/// Sends the `Hello` of a client that holds several gateways, and returns the response.
+async fn greet(client: &mut Client) -> Value {
+    let id = client.last_id() + 1;
+    client.skip_ids_to(id);
+
+    let origin = format!("client/{}", client.id());
+    let hello = json!({ "type": "Hello", "id": id, "origin": origin, "gateways": true });
+    client.send_text(hello.to_string()).await;
+    client.reply(id).await
 }
 
 fn nodes(payload: &Value) -> Vec<u64> {

@@ -34,7 +34,7 @@ struct Options {
     #[arg(long, value_name = "COUNT", value_parser = value_parser!(u32).range(1..))]
     users: Option<u32>,
     /// Run these events after the arrival, separated by commas. Socket.IO has only `restart`
-    #[arg(long, value_delimiter = ',', default_value = "rolling,outage,restart,add,kill")]
+    #[arg(long, value_delimiter = ',', default_value = "kill,add,rolling,outage,restart")]
     events: Vec<Event>,
     /// Connect the users with TLS
     #[arg(long)]

@@ -74,7 +74,8 @@ impl State {
     }
 
     /// Whether any current gateway has a connection of this client.
-    pub(crate) fn is_attached(&self, client: &ClientId) -> bool {
+    #[must_use]
+    pub fn is_attached(&self, client: &ClientId) -> bool {
         self.directory.attached(client).iter().any(|gateway| self.is_member(*gateway))
     }
 
