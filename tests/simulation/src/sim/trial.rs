@@ -3,7 +3,7 @@
 //! disconnect permanently. The cluster must follow the replication rules regardless of the earlier
 //! faults.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use rollcall_replica::command::{Principal, Write};
 use rollcall_replica::consensus::RoleKind;
@@ -217,21 +217,35 @@ impl Sim {
             self.note(|| format!("{node} crashes while clients are away"));
             self.crash(node, DiskOutcome::Intact)?;
         }
-        // Clients that have just returned from an earlier fault postpone the others' expiry (R31b).
-        let held_until = self.now + self.max_crowd_hold();
-        let mut until = self.now;
+        self.await_expiries()?;
+        self.settle()
+    }
+
+    /// Runs until the sessions of all absent clients must have expired. Each other client's first
+    /// return postpones that, and so may a return just before this call (R31b).
+    fn await_expiries(&mut self) -> Outcome {
+        let start = self.now;
+        let mut first_returns = BTreeMap::new();
         loop {
-            until = self.last_leader_since(until);
-            if self.now > until + self.max_session_linger() {
-                break;
+            self.run_until(self.now + 100_000)?;
+
+            for (index, client) in self.clients.iter().enumerate() {
+                if let Some(at) = client.link.and_then(|link| link.answered)
+                    && at > start
+                {
+                    first_returns.entry(index).or_insert(at);
+                }
             }
-            let now = self.now;
-            self.run_until(now + 100_000)?;
-            if self.now >= held_until {
-                self.check_live()?;
+            let last_return = first_returns.values().copied().fold(start, u64::max);
+            if self.now < last_return + self.max_crowd_hold() {
+                continue;
+            }
+
+            self.check_live()?;
+            if self.now > self.last_leader_since(start) + self.max_session_linger() {
+                return Ok(());
             }
         }
-        self.settle()
     }
 
     /// Disconnects a client permanently. If its server is about to be crashed, leaves the
