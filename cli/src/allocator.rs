@@ -59,8 +59,8 @@ pub(crate) fn release() {}
 
 struct Counting;
 
-// SAFETY: each method passes its arguments to `Inner` and returns its result. Counting neither
-// allocates nor panics.
+// SAFETY: each method passes its arguments to `Inner` and returns its result. Counting and
+// releasing neither allocate nor panic.
 #[expect(unsafe_code, reason = "an allocator has no safe interface")]
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
@@ -73,7 +73,14 @@ unsafe impl GlobalAlloc for Counting {
 
     unsafe fn realloc(&self, pointer: *mut u8, layout: Layout, size: usize) -> *mut u8 {
         let change = footprint(size).wrapping_sub(footprint(layout.size()));
-        counted(unsafe { Inner.realloc(pointer, layout, size) }, change)
+        let pointer = counted(unsafe { Inner.realloc(pointer, layout, size) }, change);
+
+        // Recovery shrinks a journal segment while it decodes it, faster than the memory guard
+        // samples.
+        if size < layout.size() && layout.size() >= LARGE_BYTES {
+            release();
+        }
+        pointer
     }
 
     unsafe fn dealloc(&self, pointer: *mut u8, layout: Layout) {
@@ -144,14 +151,40 @@ thread_local! {
     static BATCH: Batch = const { Batch(Cell::new(0)) };
 }
 const BATCH_BYTES: usize = 64 << 10;
+/// Shrinking an allocation of this size returns the freed pages at once.
+const LARGE_BYTES: usize = 4 << 20;
 /// jemalloc's page size, as `.cargo/config.toml` sets it.
 const PAGE_BYTES: usize = if cfg!(target_arch = "aarch64") { 64 << 10 } else { 4 << 10 };
 
 #[cfg(test)]
 mod tests {
     use std::hint::black_box;
+    use std::sync::Mutex;
 
     use super::*;
+
+    /// Held by the tests that measure the whole process.
+    static MEASURING: Mutex<()> = Mutex::new(());
+
+    fn resident_mib() -> u64 {
+        let status = std::fs::read_to_string("/proc/self/status").unwrap();
+        let line = status.lines().find_map(|line| line.strip_prefix("RssAnon:")).unwrap();
+        line.trim_end_matches("kB").trim().parse::<u64>().unwrap() >> 10
+    }
+
+    #[test]
+    fn shrinking_a_large_allocation_returns_its_pages_at_once() {
+        let _measuring = MEASURING.lock();
+        let mut buffer = black_box(vec![1_u8; 128 << 20]);
+        let before = resident_mib();
+
+        buffer.truncate(64 << 20);
+        buffer.shrink_to_fit();
+        let after = resident_mib();
+        black_box(buffer);
+
+        assert!(after + 32 < before, "{before} MiB became {after} MiB");
+    }
 
     #[test]
     fn a_footprint_is_a_size_class() {
@@ -165,6 +198,7 @@ mod tests {
     #[test]
     fn allocations_count_until_they_are_freed_even_if_their_thread_has_exited() {
         const UNIT: usize = 128 << 20;
+        let _measuring = MEASURING.lock();
         let before = live_bytes() as f64;
         let units = || ((live_bytes() as f64 - before) / UNIT as f64).round() as i64;
 
