@@ -76,6 +76,20 @@ class StormTest(unittest.TestCase):
             seconds = {ceil(returned(seed, step_s).next_attempt_s()) for seed in range(200)}
             self.assertEqual(seconds, set(range(first_s, last_s + 1)))
 
+    def test_a_new_client_delays_its_standbys_only_if_the_server_is_busy(self) -> None:
+        for seed in range(20):
+            quiet = Play(seed=seed)
+            quiet.welcome(1)
+            self.assertEqual(len(quiet.opened), 3)
+
+            busy = Play(seed=seed)
+            busy.pong(busy.welcome(1, busy=True))
+            busy.wait(0.99)
+            self.assertEqual(len(busy.opened), 1)
+            while len(busy.opened) == 1 and busy.now < 103:
+                busy.wait(0.01)
+            self.assertCountEqual(busy.opened, ["ws://1", "ws://2", "ws://3"])
+
     def test_a_return_that_the_round_trip_explains_is_not_slow(self) -> None:
         cases = ((0.2, 0.55, 1, 3), (0.6, 1.2, 1, 3), (0.2, 0.65, 9, 60), (0.9, 2, 9, 60))
         for round_trip_s, step_s, first_s, last_s in cases:

@@ -469,6 +469,7 @@ export type WelcomeIs = Holds<
       session_messages_s?: number;
       one_shot?: boolean;
       max_connections?: number;
+      busy?: boolean;
       results_since?: number;
       rights?: {
         register: string[];

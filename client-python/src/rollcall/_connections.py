@@ -121,7 +121,7 @@ class Connections(Recovery, ABC):
         if not link.is_ready:
             if not self._take_connection(link, welcome):
                 return self._drop(link)
-            for attempt in self._links.delay_standbys(link, self._now):
+            for attempt in self._links.delay_standbys(link, self._now, welcome.get("busy", False)):
                 self._drop(attempt)
                 attempt.server.retry_at = self._now
             self._handle_proof(link, link.started_at)

@@ -21,6 +21,8 @@ OPEN_S = 5.0
 """The least time that a connection gets to open, and again for its `Welcome`."""
 NEAR_S = 0.005
 """Servers are equally near within twice the distance of the nearest and this."""
+ADVERTISED_FIRST_S = 0.5
+"""Delayed standbys try the advertised URLs alone for this long, or every client would open one socket too many."""
 RENEW_AGAIN_S = 5.0
 """Another token is asked for once more after so long, if none came."""
 
@@ -287,7 +289,10 @@ class Links:
         return next((server for server in wanted if self._opening.has_place(server)), None)
 
     def _next_scout(self) -> float:
-        return self._scouts.due if self._scouts.due < inf and self._opening.has_place(None) else inf
+        due = self._scouts.due
+        if self.ready() and not self._servers.gateways:
+            due = max(due, self._opening.standbys_at + ADVERTISED_FIRST_S)
+        return due if due < inf and self._opening.has_place(None) else inf
 
     def _next_open(self, now: float) -> float:
         if self._holds_gateway():
@@ -356,11 +361,11 @@ class Links:
         self._opening.finish(link.id)
         return is_first
 
-    def delay_standbys(self, link: Link, now: float) -> list[Link]:
+    def delay_standbys(self, link: Link, now: float, has_many_arrivals: bool) -> list[Link]:
         """Takes a new connection. Returns the attempts to close, so that busy servers skip them."""
         # A busy server takes the newest attempt first, so one that is quick proves nothing while an older one waits.
         dialed_at = min(other.dialed_at for other in self.all() if other.id in (link.id, self._opening.patient))
-        is_busy = self.ready() == [link] and self._opening.delay_standbys(now, now - dialed_at)
+        is_busy = self.ready() == [link] and self._opening.delay_standbys(now, now - dialed_at, has_many_arrivals)
         gateways = self._servers.gateways
         if gateways and self.ready() == [link]:
             gateways.postpone_move(now)  # Other clients may still be connecting.

@@ -178,11 +178,13 @@ class Opening:
         doublings = 2 * (self._failures - 1) if self._servers.gateways else self._failures // len(self._servers)
         return delay_s(max(doublings, 1), self._random)
 
-    def delay_standbys(self, now: float, took_s: float) -> bool:
-        """Leaves the servers to the other clients that return from an outage. Returns whether they seem busy."""
-        if self._is_newcomer:
-            self._is_newcomer = False
+    def delay_standbys(self, now: float, took_s: float, has_many_arrivals: bool) -> bool:
+        """Leaves the servers to the other clients that are connecting. Returns whether the servers seem overloaded."""
+        is_prompt = self._is_newcomer and not has_many_arrivals
+        self._is_newcomer = False
+        if is_prompt:
             return False
+
         is_busy = took_s > QUICK_CONNECT_S
         # An overloaded server delays its `Pong` too, so the line must have been long before the outage.
         may_be_line = self._lost_round_trip_s is None or _explains(self._lost_round_trip_s, took_s)

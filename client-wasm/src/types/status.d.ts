@@ -125,6 +125,8 @@ export interface Welcome {
   one_shot?: boolean;
   /** How many of `members` the client connects to. Only gateways send it. */
   max_connections?: number;
+  /** Whether many clients were connecting to this server, so that standby connections wait. */
+  busy?: boolean;
   /** The oldest earlier session of this client whose write results the cluster has kept. */
   results_since?: number;
 }

@@ -6,6 +6,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use rollcall_replica::LinkId;
 use rollcall_shared::close::CloseCode;
@@ -20,6 +21,7 @@ use super::output::Notice;
 use super::url_choice::UrlChoice;
 use crate::auth::Grant;
 use crate::backend::{HAND_OVER_TIMEOUT, SHARD_SHIFT};
+use crate::limits::account::{Account, Rate};
 use crate::limits::handshakes::Hellos;
 use crate::runtime::clock;
 
@@ -30,6 +32,8 @@ pub(crate) struct Links {
     /// The long-lived connections whose tokens can be revoked.
     by_subject: RefCell<BTreeSet<(Subject, LinkId)>>,
     pub(crate) hellos: Rc<Hellos>,
+    /// The allowance of [`QUIET_ARRIVALS`].
+    arrivals: RefCell<Account>,
     /// Whether the gateway has reported an outage that has not ended.
     pub(super) is_in_outage: Cell<bool>,
     removed: Notify,
@@ -46,10 +50,19 @@ impl Links {
             open: RefCell::default(),
             by_subject: RefCell::default(),
             hellos: Rc::default(),
+            arrivals: RefCell::default(),
             is_in_outage: Cell::new(false),
             removed: Notify::new(),
             sockets: watch::Sender::new(()),
         }
+    }
+
+    /// Counts a connection's first `Welcome`, and returns whether many clients are connecting.
+    ///
+    /// If 5,000 clients of three servers each opened their two standby connections at once, the
+    /// last would wait for 15,000 handshakes instead of 5,000.
+    pub(super) fn count_arrival(&self, now: Instant) -> bool {
+        self.arrivals.borrow_mut().take(QUIET_ARRIVALS, 1, clock::from_timer(now)).is_err()
     }
 
     /// Adds a connection, which stays until `Shard::unlink`.
@@ -198,3 +211,6 @@ fn subject_key(link: &Link) -> Option<(Subject, LinkId)> {
     let grant = state.grant.as_ref().filter(|grant| grant.is_signed())?;
     Some((grant.subject.clone()?, link.id()))
 }
+
+/// Up to this rate of new connections on a thread, clients open their standby connections at once.
+const QUIET_ARRIVALS: Rate = Rate::new(50, Duration::from_secs(2));

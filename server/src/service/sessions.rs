@@ -324,6 +324,9 @@ impl Sessions<'_> {
         self.service.advise_heartbeat(link.awaited_heartbeat());
 
         let is_choosing = cluster.client_links.is_some() && link.state().chooses_gateways;
+        // A client that chooses among gateways has no standby connections to delay.
+        let is_new = link.state().listed.is_none();
+        let is_busy = is_new && !is_choosing && self.links.count_arrival(Instant::now());
 
         let welcome = Welcome::new(
             self.service.context.node(),
@@ -341,6 +344,7 @@ impl Sessions<'_> {
         )
         .leader(cluster.leader)
         .max_connections(is_choosing.then_some(1))
+        .busy(is_busy.then_some(true))
         .results_since(results_since)
         .features(features)
         .one_shot(tuning.http_fallback.then_some(true))

@@ -48,8 +48,11 @@ enum Need {
 }
 
 impl Discovery {
-    pub(super) fn due(&self) -> Option<Instant> {
-        self.next.map(|(_, at)| at)
+    /// When the next attempt is due. If the standby connections are delayed until `standbys_at`,
+    /// the advertised URLs must still go first, or every client would open one socket too many.
+    pub(super) fn due(&self, standbys_at: Instant) -> Option<Instant> {
+        let (need, at) = self.next?;
+        Some(if need == Need::Standby { at.max(standbys_at + MIN_STANDBY_DELAY) } else { at })
     }
 }
 

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::attempts::Attempts;
-use super::link::{Link, Ready};
+use super::link::{Link, Ready, field_in};
 use super::path::{ProbeUrgency, Rank};
 use super::servers::Servers;
 use super::{Event, LinkId, Output, Session, Table};
@@ -163,7 +163,8 @@ impl Session {
         let is_return = self.primary.replace(id).is_none() && ready.since == self.now;
         let follows_outage = self.primary_server.is_some()
             || self.attempts.has_outlasted_pass(self.servers.topology());
-        if is_return && is_only && follows_outage {
+        let is_busy = field_in(&ready.welcome, "busy") == Some(true);
+        if is_return && is_only && (follows_outage || is_busy) {
             self.delay_standbys(started_at);
         } else if !failure.is_empty() {
             self.attempts.release_standbys();

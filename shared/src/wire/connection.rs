@@ -79,6 +79,9 @@ objects! {
         /// How many of `members` to connect to. A gateway sends it in response to a `Hello` with
         /// `gateways`.
         pub max_connections: Option<u64>,
+        /// Whether many clients are connecting to this server. A client should then wait before it
+        /// opens standby connections.
+        pub busy: Option<bool>,
     }
 
     /// A client's permissions, as username patterns: `*` matches any characters and `{sub}` matches

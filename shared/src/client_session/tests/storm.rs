@@ -193,6 +193,36 @@ fn standbys_spread_over_a_minute_only_after_a_slow_reconnect() {
     }
 }
 
+/// A new session whose first server has sent a `Welcome` with these further fields.
+fn newcomer(seed: u64, fields: &str) -> Rig {
+    let mut rig = Rig::seeded("ws://a", Token::None, seed);
+    rig.opened();
+    rig.open(1);
+    rig.welcome(1, &format!(r#","members":[{}]{fields}"#, members(1..=3)));
+    rig
+}
+
+#[test]
+fn a_new_client_delays_its_standbys_only_if_the_server_is_busy() {
+    for seed in 0..20 {
+        assert_eq!(newcomer(seed, "").opened().len(), 2);
+
+        let mut rig = newcomer(seed, r#","busy":true"#);
+        let waited_ms = wait_ms(&mut rig);
+        assert!((1000..=3000).contains(&waited_ms), "{waited_ms} ms, seed {seed}");
+        assert_eq!(rig.session.link_ids().len(), 3, "seed {seed}");
+    }
+}
+
+#[test]
+fn a_late_response_of_a_busy_server_opens_the_standbys() {
+    for seed in 0..20 {
+        let mut rig = newcomer(seed, r#","busy":true"#);
+        rig.lookup("ann");
+        assert!(wait_ms(&mut rig) < 1000, "seed {seed}");
+    }
+}
+
 #[test]
 fn a_return_that_the_round_trip_explains_is_not_slow() {
     for (round_trip_ms, took_ms, expected_s) in [

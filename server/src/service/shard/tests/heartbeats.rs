@@ -98,3 +98,18 @@ async fn an_invalid_interval_is_refused() {
         assert_eq!(fixture.timeout_s(), 15);
     }
 }
+
+#[tokio::test]
+async fn only_the_first_welcome_during_many_arrivals_delays_the_standbys() {
+    assert_eq!(Fixture::new(5).hello(&json!({}))["busy"], Value::Null);
+
+    let fixture = Fixture::new(5);
+    // Arrivals in the future keep the server busy, however slowly the test runs.
+    let later = std::time::Instant::now() + Duration::from_secs(600);
+    let quiet = (0..150).filter(|_| !fixture.shard.links.count_arrival(later)).count();
+    assert_eq!(quiet, 100);
+
+    assert_eq!(fixture.hello(&json!({}))["busy"], true);
+    assert_eq!(fixture.hello(&json!({}))["busy"], Value::Null);
+    assert!(!fixture.shard.links.count_arrival(later + Duration::from_secs(1)));
+}
