@@ -49,14 +49,15 @@ pub(super) async fn for_each_batch(
         let started = Instant::now();
         match write(&batch).await {
             Err(BatchError::Rejected(_)) if batch.len() > 1 => {
-                for line in batch.chunks(1) {
-                    write(line).await?;
+                for (number, line) in (finished + 1..).zip(batch.chunks(1)) {
+                    let written = write(line).await;
+                    written.map_err(|error| naming_lines(error.into(), number, number))?;
                 }
             }
-            Err(BatchError::Fatal(failure)) if batch.len() > 1 => {
-                return Err(naming_lines(failure, finished + 1, finished + batch.len()));
+            Err(error) => {
+                return Err(naming_lines(error.into(), finished + 1, finished + batch.len()));
             }
-            written => written?,
+            Ok(()) => {}
         }
 
         read?;
@@ -66,13 +67,17 @@ pub(super) async fn for_each_batch(
     Ok(())
 }
 
-/// After a timeout, a script must know which lines are in doubt, or it would repeat some.
+/// After a timeout, a script must know which lines are in doubt, or it would repeat some. The first
+/// line is not named, because it is often the only one.
 fn naming_lines(mut failure: Failure, first: usize, last: usize) -> Failure {
+    let lines = match (first, last) {
+        (1, 1) => return failure,
+        _ if first == last => format!("this concerns input line {first}"),
+        _ => format!("input lines {first} to {last} were applied together or not at all"),
+    };
+
     if let Failure::Refused(text) | Failure::Unreachable(text) = &mut failure {
-        *text = format!(
-            "{text}; input lines {first} to {last} were applied together or not at all, and no \
-             later line was sent"
-        );
+        *text = format!("{text}; {lines}, and no later line was applied");
     }
     failure
 }
@@ -113,5 +118,13 @@ mod tests {
 
         assert!(matches!(failure, Failure::Unreachable(_)));
         assert!(failure.to_string().starts_with("timed out; input lines 4 to 6 were applied"));
+    }
+
+    #[test]
+    fn a_single_failed_line_is_named_unless_it_is_the_first() {
+        let text = |line| naming_lines(Failure::Refused("no".to_owned()), line, line).to_string();
+
+        assert_eq!(text(1), "no");
+        assert!(text(7).starts_with("no; this concerns input line 7"));
     }
 }
