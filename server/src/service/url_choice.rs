@@ -23,7 +23,9 @@ pub(crate) struct UrlChoice {
 impl UrlChoice {
     /// Chooses which advertised URLs suit a client, from its request's `Host` header.
     pub(crate) fn new(local: SocketAddr, context: &Context, headers: &HeaderMap) -> Self {
-        let host = headers.get(HOST).and_then(|host| host.to_str().ok()?.parse().ok());
+        // Most servers have one URL, which leaves nothing to parse and compare.
+        let host = headers.get(HOST).filter(|_| context.urls.len() > 1);
+        let host = host.and_then(|host| host.to_str().ok()?.parse().ok());
         let tls = context.config.tls_cert.is_some();
         Self { local, tls, url_index: host.map_or(0, |host| url_index(&context.urls, &host)) }
     }

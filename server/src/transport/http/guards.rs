@@ -27,8 +27,22 @@ use crate::telemetry::user::User;
 pub(super) async fn api(
     State(kind): State<RequestKind>,
     exchange: Exchange,
-    mut request: Request,
+    request: Request,
     next: Next,
+) -> Reply {
+    let handler = |api, mut request: Request| {
+        request.extensions_mut().insert::<Api>(api);
+        next.run(request)
+    };
+    call_api(kind, exchange, request, handler).await
+}
+
+/// Limits, authenticates and counts an application's request, and passes it to `handler`.
+pub(super) async fn call_api<F: Future<Output = Reply>>(
+    kind: RequestKind,
+    exchange: Exchange,
+    request: Request,
+    handler: impl FnOnce(Api, Request) -> F,
 ) -> Reply {
     let started = Instant::now();
     let service = exchange.service();
@@ -59,9 +73,8 @@ pub(super) async fn api(
             // Counts are read with `POST`, because their rooms do not fit into a URL.
             let is_read = request.method().is_safe() || kind == RequestKind::GetMessages;
             let reader = is_read.then(|| api.clone());
-            let accepts_gzip = coding::accepts(request.headers(), "gzip");
-            request.extensions_mut().insert(api);
-            let handler = next.run(request);
+            let accepts_gzip = is_read && coding::accepts(request.headers(), "gzip");
+            let handler = handler(api, request);
             match reader {
                 Some(api) => counted::reply(&api, api.charge(handler).await, accepts_gzip).await,
                 None => handler.await,

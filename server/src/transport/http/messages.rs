@@ -1,6 +1,7 @@
 //! `/v1/messages` and `/v1/reactions`: publishing, history, edits, reactions and deletion.
 
 use axum::body::Body;
+use hyper::http::request::Parts;
 use hyper::{HeaderMap, StatusCode, Uri};
 use ring::digest::{SHA256, digest};
 use rollcall_replica::command::Idempotency;
@@ -21,12 +22,9 @@ use crate::protocol::json::narrowing::refusal;
 use crate::service::error_texts::in_batch;
 use crate::service::request_rooms::RequestRooms;
 
-pub(super) async fn publish(
-    api: Api,
-    uri: Uri,
-    headers: HeaderMap,
-    body: Body,
-) -> Result<Reply, ApiError> {
+pub(super) async fn publish(api: Api, request: hyper::Request<Body>) -> Result<Reply, ApiError> {
+    let (Parts { uri, headers, .. }, body) = request.into_parts();
+
     // If it were ignored, a direct message would reach the whole room.
     let mut parameters = query::pairs(uri.query().unwrap_or_default());
     if let Some((name, _)) = parameters.find(|(name, _)| name == "user" || name == "to") {

@@ -6,8 +6,10 @@ use std::sync::LazyLock;
 use axum::Router;
 use axum::body::Body;
 use axum::middleware::{from_fn, from_fn_with_state};
+use axum::response::IntoResponse as _;
 use axum::routing::{MethodRouter, any, delete, get, patch, post};
-use hyper::header::{SEC_WEBSOCKET_KEY, UPGRADE};
+use futures::FutureExt as _;
+use hyper::header::{ORIGIN, SEC_WEBSOCKET_KEY, UPGRADE};
 use hyper::{Method, Request};
 use rollcall_shared::wire::RequestKind as Kind;
 use tower_service::Service as _;
@@ -27,8 +29,8 @@ use crate::protocol::pusher::rest::Route;
 /// The routes that pages of other origins may call.
 fn cross_origin_routes() -> Routes {
     Routes(Router::new())
-        .route("/v1/messages", Kind::Publish, post(messages::publish))
-        .route("/v1/messages", Kind::GetMessages, get(messages::history))
+        .route(MESSAGES, Kind::Publish, post(messages::publish))
+        .route(MESSAGES, Kind::GetMessages, get(messages::history))
         .route(
             "/v1/messages/{revision}",
             Kind::DeleteMessage,
@@ -144,12 +146,26 @@ pub(super) async fn route(
     }
 
     let has_token_header = request.headers().contains_key(token::HEADER);
-    request.extensions_mut().insert(exchange);
-    let mut reply = error::format_allow(ROUTER.clone().call(request).await?);
+    let mut reply = if is_back_end_publish(&request) {
+        let publish = |api, request| messages::publish(api, request).map(|it| it.into_response());
+        // Boxed, so that connections that never publish do not allocate this large future.
+        Box::pin(guards::call_api(Kind::Publish, exchange, request, publish)).await
+    } else {
+        request.extensions_mut().insert(exchange);
+        error::format_allow(ROUTER.clone().call(request).await?)
+    };
     if has_token_header {
         token::adapt_refusal(&mut reply);
     }
     Ok(reply)
+}
+
+/// Whether a request publishes messages and needs no CORS handling. Back ends send these at high
+/// rates, so they skip the router, whose boxed layers cost more than parsing and checking a message.
+fn is_back_end_publish(request: &Request<Body>) -> bool {
+    request.method() == Method::POST
+        && request.uri().path() == MESSAGES
+        && !request.headers().contains_key(ORIGIN)
 }
 
 /// The queue in which a WebSocket handshake waits for its turn. Peers have their own, and clients
@@ -162,8 +178,7 @@ pub(super) fn lane_of_upgrade(path: &str, lane: Lane) -> Lane {
 pub(super) fn is_publish<B>(request: &Request<B>) -> bool {
     let path = request.uri().path();
     let is_trigger = || Route::parse(path).is_some_and(|(_, route)| route.kind() == Kind::Publish);
-    request.method() == Method::POST
-        && (matches!(path, "/v1/messages" | "/v1/commits") || is_trigger())
+    request.method() == Method::POST && (matches!(path, MESSAGES | "/v1/commits") || is_trigger())
 }
 
 /// Marks a handler that deletes or overwrites data.
@@ -222,4 +237,5 @@ impl Routes {
     }
 }
 
+const MESSAGES: &str = "/v1/messages";
 const PEER: &str = "/peer";
