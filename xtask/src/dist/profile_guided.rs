@@ -63,7 +63,7 @@ fn compile(
     Ok(workspace.target.join(host).join("release/rollcall"))
 }
 
-/// Runs chat, presence, state and lookups, and leaves each server's counts in `samples`.
+/// Runs the [`TRAINING`] workloads, and leaves each server's counts in `samples`.
 fn train(workspace: &Workspace, instrumented: &Path, samples: &Path) -> Result {
     if samples.exists() {
         fs::remove_dir_all(samples)?;
@@ -86,8 +86,10 @@ pub(super) fn llvm_profdata(workspace: &Workspace) -> Result<PathBuf> {
     Ok(program)
 }
 
-/// The arguments of `cargo xtask bench compare`.
+/// The arguments of `cargo xtask bench compare`. Code that no row runs is optimized for size, so
+/// the `centrifugo` rows add logins and HTTP publishes. They do not need Centrifugo itself.
 const TRAINING: &str = "chat-max-3 chat-max-1 chat-paced-3 conditional-3 join-3 write lookup \
+    centrifugo-publishes-1 centrifugo-publishes-3 centrifugo-connect-1 centrifugo-rooms-1 \
     --only rollcall,rollcall-disk --rounds 2 --patience 0";
 
 #[cfg(test)]
