@@ -20,7 +20,10 @@ NAME_BYTES = 128
 MOST_STATE_PREFIXES = 64
 Write = TypeVar("Write", bound=Callable[..., Awaitable[Any]])
 OMITTED: Any = ...
-"""The default of an option that narrows an audience or a deletion. `None` must not widen either."""
+"""The default of an option that narrows an audience or a deletion, such as a recipient or a key prefix.
+
+If `None` were the default, a value that the caller failed to look up would select everything.
+"""
 
 
 def invalid(argument: str, expected: str, value: object) -> RollcallError:
@@ -116,7 +119,7 @@ def revision(argument: str, value: object) -> int:
 
 
 def target(room: object, user: object) -> dict[str, Any]:
-    """Names one history."""
+    """Returns the fields that select one message history: that of a room, or the notifications of a user."""
     if (room is None) == (user is None):
         raise RollcallError("invalid_argument", "pass exactly one of room and user", "room")
     return {"room": name("room", room)} if user is None else {"user": name("user", user)}

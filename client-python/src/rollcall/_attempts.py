@@ -17,10 +17,10 @@ FIRST_ATTEMPT_S = 2.0
 SHORTEST_WAIT_S = 0.15
 """How long a server waits for its archive even with `Prefer: wait=0`."""
 RECHECKS = 10
-"""How often in each period of the budget a call that waits for it checks again."""
+"""How many times a call checks the retry budget (`Copies`) in the time that the budget takes to earn one retry."""
 UNCERTAIN_CODES = ("outcome_unknown", "internal")
 DOUBTFUL_CODES = ("unauthenticated", "forbidden", "unreachable", "unknown_type", "not_found", "internal")
-"""The errors that a repetition of an applied request may get."""
+"""The errors that a retry may get even though an earlier attempt was applied."""
 
 
 @dataclass(frozen=True)
@@ -37,13 +37,16 @@ class Call:
     hold_s: float = 0.0
     """How long a healthy server may wait before it responds."""
     done_code: str | None = None
-    """The error that a repetition of this write gets. After a lost response, it yields an empty result."""
+    """The error code that a retry gets if this write was already applied, such as `not_found` for a deletion.
+
+    If an earlier attempt may have been applied, this error counts as success with an empty result.
+    """
     is_repeatable: bool = True
     """Whether another attempt may follow one that a server may have applied."""
     is_read: bool = False
-    """It changes nothing, although its method is not `GET`."""
+    """Whether the request changes nothing, although its method is not `GET`."""
     is_stream: bool = False
-    """The result's `lines` yields the lines of the response. Once they begin, nothing is retried."""
+    """Whether the response is a stream, which the result's `lines` yields. A stream that has begun is not retried."""
 
     @property
     def is_write(self) -> bool:
@@ -76,7 +79,11 @@ class Attempts:
         self._error = RollcallError("unreachable", "no server could be reached")
 
     def begin(self, now: float) -> bool:
-        """Starts an attempt, or postpones it. After `outcome_unknown`, a write is queued until a later one succeeds."""
+        """Starts an attempt and returns true, or postpones it and returns false.
+
+        After `outcome_unknown`, the write may still be in the cluster's queue, and a retry would add to the load. So
+        the retry needs the retry budget, unless a write that was sent later has succeeded.
+        """
         is_copy = self._is_queued and not self._copies.has_served_since(self._sent_at)
         if is_copy and not self._copies.take(now):
             self.ready_at = now + self._copies.period_s / RECHECKS
@@ -92,7 +99,10 @@ class Attempts:
         return min(self._copies.period_s / RECHECKS, self.deadline - now)
 
     def time_limit(self, now: float) -> float:
-        """How long the next attempt may take. With one URL too it is limited: a balancer may pick another server."""
+        """How long the next attempt may take.
+
+        The limit applies even with a single URL, because a load balancer may send the retry to another server.
+        """
         return max(min(self._patience_s + self._call.hold_s, self.deadline - now), 0.001)
 
     def response_limit(self, now: float) -> float:
@@ -104,7 +114,7 @@ class Attempts:
         return f"wait={min(int(self.response_limit(now) / 2), 60)}"
 
     def handle_failure(self, now: float, why: str, was_sent: bool, is_timeout: bool = False) -> None:
-        """Takes an attempt that got no response from Rollcall."""
+        """Records an attempt that got no response from Rollcall, and chooses the next server."""
         self.may_be_applied |= was_sent and self._call.is_write
         self._patience_s *= 2 if is_timeout else 1
         if was_sent and not (is_timeout or self._call.is_repeatable):
@@ -137,12 +147,15 @@ class Attempts:
         self._error = error
         self._is_queued = error.code == "outcome_unknown"
         if reason == "archive_damaged":
-            raise error  # A lost object: nothing was applied, and every server would say the same.
+            # An archived object is lost. Nothing was applied, and every server would return the same error.
+            raise error
         is_uncertain = error.code in UNCERTAIN_CODES or (reason == "partly_applied" and bool(payload["retry"]))
         self.may_be_applied |= is_uncertain and self._call.is_write
         if self.may_be_applied and error.code == self._call.done_code:
             return {}
-        if reason == "write_backlog":  # All servers share the leader. Calls that were refused together spread out.
+        if reason == "write_backlog":
+            # All servers pass writes to the same leader, so another server would not help. The random factor spreads
+            # the retries of calls that were refused together.
             self._wait(now, payload.get("retry_after_ms", 0) / 1000 * self._random.uniform(1, 1.5))
         elif error.code == "rate_limited":  # Moving to another server would evade the limit.
             self.ready_at = now + max(payload.get("retry_after_ms", 0) / 1000, delay_s(0, self._random))
@@ -165,21 +178,26 @@ class Attempts:
             code = "timeout" if self._error.code == "timeout" else "outcome_unknown"
             subject = "an earlier attempt" if self._error.code == "overloaded" else "the request"
             return RollcallError(code, f"{self._error.message}; {subject} may have been applied")
-        # Each attempt is checked against the room's `data_bytes`, which may have been lowered.
+        # The room's `data_bytes` limit may have been lowered between two attempts, so `too_large` does not prove that
+        # the earlier one was refused.
         is_of_rule = error.code == "too_large" and (error.field or "").rpartition(".")[2] in ("set", "data")
         if is_of_rule or error.code in DOUBTFUL_CODES:
             return RollcallError("outcome_unknown", f"{error}; an earlier attempt may have been applied")
         return error
 
     def _wait_for_archive(self, now: float, error: RollcallError, after_s: float) -> None:
-        """The retry joins this server's fetch."""
+        """Schedules a retry on the same server, which is still fetching from the archive, unless it cannot reach it."""
         self._archive_error = error
         if error.reason == "archive_unreachable":  # Only this server's credentials or route may be at fault.
             self.server = (self.server + 1) % self._servers
         self._wait(now, after_s)
 
     def _wait(self, now: float, after_s: float) -> None:
-        """Delays a retry that the server may hold. One that is unanswered at the deadline would hide the cause."""
+        """Delays a retry, or gives up if too little time would remain for it.
+
+        The server may wait before it responds. A retry that is unanswered at the deadline would end the call with
+        `timeout` instead of the server's error.
+        """
         self.ready_at = now + max(after_s, delay_s(0, self._random))
         if self.deadline - self.ready_at < 2 * SHORTEST_WAIT_S:
             self.ready_at = self.deadline
@@ -189,7 +207,7 @@ class Attempts:
         return "" if error is None else f"; a server last reported: {error.message.partition(';')[0]}"
 
     def _handle_foreign(self, now: float, server: str, status: int) -> None:
-        """Takes a response of a proxy or another program."""
+        """Handles a response that came from a proxy or another program instead of a Rollcall server."""
         why = f"{server} returned HTTP {status} without a Rollcall response"
         is_temporary = status >= 500 or status in (408, 429)
         if not is_temporary:

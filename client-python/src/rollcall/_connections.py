@@ -22,7 +22,7 @@ from ._wire import hello, read_error, read_members
 
 LARGEST_ID = 2**53 - 1
 REFRESH_RETRY_S = 0.5
-"""The delay before repeating a refused renewal for which a call waits."""
+"""The delay before a refused token renewal is repeated, while the application waits for its token refresh."""
 SESSION_EXPIRED = RollcallError("outcome_unknown", "the session expired; the request may have been applied")
 USER_CHANGED = RollcallError("unauthenticated", "the signed-in user changed; join or subscribe again", "sub")
 
@@ -39,7 +39,7 @@ class Connections(Recovery, ABC):
         self.needs_token = False
         """The servers have refused a connection without a token, and have accepted none since."""
         self.heartbeat_ms: int | None = None
-        """The heartbeat interval that `Hello` asks for. Each connection uses its `Welcome`'s."""
+        """The heartbeat interval that `Hello` requests. Each connection uses the interval that its `Welcome` grants."""
         self.user_changes = 0
         self.state: State = "connecting"
         self.refusal: RollcallError | None = None
@@ -52,15 +52,22 @@ class Connections(Recovery, ABC):
         self._subject: str | None = None
         self._is_signed_out = False
         self._switch_until: float | None = None
-        """While the previous user's registrations are being removed: when to give up."""
+        """After a change of user, the time at which the client stops waiting to remove the old registrations."""
         self._may_replace = True
-        """Whether a new connection may replace a silent one. Once per response, so that a slow upload can finish."""
+        """Whether a new connection may replace a silent one to the same server.
+
+        Replacing a connection with pending requests clears this until the next successful response. Otherwise a slow
+        upload could be restarted forever.
+        """
         self._session: int | None = None
         self._newest_session = 0
-        """It exceeds `_session` after a `Welcome` that was delayed beyond its session's end."""
+        """The highest session id seen in this cluster.
+
+        It exceeds `_session` if a delayed `Welcome` has named a session that had already ended.
+        """
         self._refresh_call: int | None = None
         self._refresh_until = inf
-        """A refresh waits until then for the remaining servers if one has accepted the token."""
+        """Once one server has accepted a refreshed token, the refresh waits until this time for the other servers."""
 
     @abstractmethod
     def _take_session(self, link: Link, welcome: dict[str, Any]) -> None: ...
@@ -82,7 +89,7 @@ class Connections(Recovery, ABC):
         self._report(error)
 
     def dialing(self, now: float, link: int) -> None:
-        """An attempt has its token, and begins to open its socket."""
+        """Records that a connection attempt has its token, and begins to open its socket."""
         if (known := self._links.get(link)) is not None:
             known.dialed_at = now
 
@@ -92,7 +99,10 @@ class Connections(Recovery, ABC):
         self._links.hurry(now)
 
     def slept(self, now: float) -> None:
-        """Holds calls back until the servers confirm the connections, because the session may have expired."""
+        """Handles a wake-up of the machine or process, during whose sleep the session may have expired.
+
+        Calls are held back until the servers have responded to a new ping.
+        """
         self._now = now
         self._links.begin_pass(now)
         for link in self._links.ready():
@@ -107,7 +117,10 @@ class Connections(Recovery, ABC):
             self._ping(link, Concern.URGENT)
 
     def _advance(self, now: float) -> None:
-        """Sets the time of an input. A connected session has an input at least once per heartbeat."""
+        """Sets the current time, and detects that the process has slept.
+
+        A connected session runs at least once per heartbeat, so a gap of two heartbeats counts as a sleep.
+        """
         if self._home is not None and now - self._now >= 2 * self._home.path.heartbeat_s and self._links.ready():
             self.slept(now)
         self._now = now
@@ -143,10 +156,12 @@ class Connections(Recovery, ABC):
                 self.outputs.append(UserChanged())
 
     def _take_connection(self, link: Link, welcome: dict[str, Any]) -> bool:
-        """Takes the first `Welcome` of a connection. Returns whether to keep the connection."""
+        """Handles the first `Welcome` of a connection. Returns whether to keep the connection."""
         others, node = self._links.ready(), welcome["node"]
         if self._session is not None and self._cluster != welcome["cluster"] and others:
-            for other in others:  # Either they are dead and that is not noticed yet, or these are two clusters.
+            for other in others:
+                # This `Welcome` names another cluster than the open connections do. Either those are dead without the
+                # client having noticed, or the URLs lead to two clusters. Test them to find out.
                 if other.path.wake_deadline == inf:
                     self._wake(other)
             return False
@@ -159,11 +174,14 @@ class Connections(Recovery, ABC):
         for old in self._links.ready():
             if self._may_replace and old.node == node and old.path.is_silent and not old.is_replaced:
                 self._may_replace = not self._requests.awaited_on(old.id)
-                if self._feeds.uses(old.id):  # The probe that follows the `Welcome` is ahead of the subscriptions.
+                if self._feeds.uses(old.id):
+                    # The subscriptions move to the new connection, and their replay may be a slow download. Allow for
+                    # it until the second ping is answered, because the first is sent before the subscriptions.
                     link.path.download.expect_replay(self._now, self._last_id + 2)
                 old.path.standing = Standing.REPLACED
                 self._fail(old)
-            elif old.node == node and old.path.is_in_outage:  # Another gateway may have taken its node id.
+            elif old.node == node and old.path.is_in_outage:
+                # The old connection's gateway is in an outage, so another gateway may have taken its node id.
                 self._drop(old)
         return self._links.welcomed(link, node, read_members(welcome), self._now)
 
@@ -173,7 +191,10 @@ class Connections(Recovery, ABC):
                 self._drop(link)
 
     def _close_retired_links(self) -> None:
-        """A replaced connection stays open while it owes a response, which on a congested line comes first."""
+        """Closes each replaced connection once no request awaits a response on it.
+
+        On a congested network, the old connection delivers its response sooner than the new one could.
+        """
         for link in (link for link in self._links.ready() if link.is_replaced):
             if all(it.is_replaced for it in self._links.ready() if it.node == link.node):
                 link.path.standing = Standing.FAILED  # Its replacement was lost.
@@ -181,16 +202,20 @@ class Connections(Recovery, ABC):
                 self._drop(link)
 
     def _forget_overtaken(self, link: Link, request: Request) -> None:
-        """Gives up the attempts on failed connections that a refusal has overtaken, so that they delay no retry."""
+        """Stops waiting for a request's earlier attempts on failed connections, after `link` has refused it.
+
+        Waiting for them would delay the retry. They may still have been applied.
+        """
         for old in (other for other in self._links.ready() if other.path.has_failed):
             if [it for it in request.awaited_on if it in (old.id, link.id)] == [old.id, link.id]:
                 request.forget(old.id)
                 request.may_be_applied = True
 
     def _has_kept_results(self, welcome: dict[str, Any]) -> bool:
-        """Whether a new session has the results of the known one, so that `next_id` tells which writes were applied.
+        """Whether the new session of this `Welcome` has inherited the write results of the client's previous one.
 
-        It does not for writes that were already sent in the session of this `Welcome`.
+        If so, `next_id` shows which writes were applied. That does not hold if the client has already sent writes in
+        the new session, so the session must be newer than all that the client has seen.
         """
         is_newer = welcome["cluster"] == self._cluster and welcome["session"] > self._newest_session
         return bool(is_newer and welcome.get("results_since", inf) <= (self._session or 0))
@@ -211,16 +236,17 @@ class Connections(Recovery, ABC):
                 self._drop(link)
 
     def _awaits_registration(self, request: Request, holds: Holds) -> bool:
-        """Whether the retry of a member's write waits for its registration, without which it might be refused.
+        """Whether a member's write waits until the member is registered again, so that it is not refused.
 
-        It cannot wait if the write window is too full to restore the registration.
+        It waits only while a `ConnectUser` is pending. If too many writes are in flight to start one, the two would
+        wait for each other.
         """
         if not (request.is_outdated and request.is_stored_message) or request.key is None or holds.speaks(request.key):
             return False
         return any(it.type == "ConnectUser" for it in self._requests.all())
 
     def _take_rejection(self, link: Link, payload: dict[str, Any]) -> None:
-        """Takes the refusal of a connection's first `Hello`."""
+        """Handles the refusal of a connection's first `Hello`."""
         error = read_error(payload)
         is_served = bool(self._links.ready())
         if self._is_other_user(payload):
@@ -282,9 +308,9 @@ class Connections(Recovery, ABC):
             link.token_requested_at = self._now
 
     def _share_newest_token(self) -> None:
-        """Renews the connections whose permissions differ from those of the newest token.
+        """Sends the newest token on the connections whose permissions differ from that token's.
 
-        A room must not be lost by a failover to a connection that predates its grant.
+        Otherwise a failover to a connection with an older token would end a room that only the newest token allows.
         """
         links = sorted((it for it in self._links.ready() if not it.is_renewing), key=lambda it: it.token_requested_at)
         for link in links:
@@ -310,7 +336,8 @@ class Connections(Recovery, ABC):
             self._report(read_error(payload))
             self._finish_refresh(read_error(payload))
         elif self._refresh_call is not None and any(it.is_renewed for it in self._links.ready() if it is not link):
-            self._drop(link)  # Only this server lags. The replacement fetches a new token.
+            # Another server has accepted the token, so only this one lags. The next connection fetches a new token.
+            self._drop(link)
         else:
             # If all servers refuse, as in an outage of the store, new connections would fail too.
             link.is_renewal_refused = True
@@ -325,7 +352,10 @@ class Connections(Recovery, ABC):
         self._refresh_call, self._refresh_until = None, inf
 
     def _is_stranded(self, request: Request) -> bool:
-        """Whether the connection of a transient message has failed. Waiting longer would block the write window."""
+        """Whether to drop a transient message, because its connection has failed or none is available.
+
+        Waiting longer would block later writes, since only a limited number may follow an unanswered one.
+        """
         best = self._links.best(self._now, self._home)
         others = [it for it in self._links.ready() if it.id in request.awaited_on and it is not best]
         return request.may_be_applied or best is None or any(not it.serves_well(self._now) for it in others)

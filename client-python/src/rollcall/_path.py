@@ -1,6 +1,8 @@
-"""The model of one established connection: its round trips, its transfers and its timers (decision 0061).
+"""The model of one established connection: its round trips, its transfers and its timers.
 
-A path sees only its own connection, so its timers prove nothing. `_recovery.py` compares the paths.
+The client tests a connection with a `Ping`, called a *probe*. A late response alone does not show whether the server or
+the client's own network is at fault, so `_recovery.py` compares the connections. Decision record 0061 in
+`docs/internals/decisions` has the reasons.
 """
 
 from __future__ import annotations
@@ -14,25 +16,25 @@ from ._round_trips import MAX_TIMEOUT_S, MAX_TRACKED, RoundTrips
 from ._upload import Upload
 
 SUSPICION_TIMEOUT_S = 2.0
-"""How long a suspicion must last before the client acts on it although no request waits."""
+"""How long a connection must seem unresponsive before the client acts on that, if no request is waiting."""
 NO_QUORUM_PENALTY_S = 5.0
 """How long after `no_quorum` a server is used only if no healthier one is available."""
 
 
 class Concern(IntEnum):
-    """The urgency of the unanswered probes, which decides how soon their lateness has consequences."""
+    """How urgent a connection's unanswered pings are, which decides how soon a late one counts as a stall."""
 
-    NONE = auto()  # They only measure the line, and are never late.
-    ROUTINE = auto()  # They test the connection.
-    URGENT = auto()  # A request waits for the result of that test.
+    NONE = auto()  # The pings only keep the connection alive and measure it, and never count as late.
+    ROUTINE = auto()  # The pings test whether the connection works.
+    URGENT = auto()  # A request waits for the result of the pings.
 
 
 class Standing(IntEnum):
     """The evidence against a connection, weakest first."""
 
     RESPONSIVE = auto()
-    LATE = auto()  # A probe is late, and no transfer explains that.
-    STALLED = auto()  # The same, for long enough to open other connections.
+    LATE = auto()  # A ping is late, and no upload or download explains that.
+    STALLED = auto()  # The ping has been late for long enough to open other connections.
     FAILED = auto()  # Another connection has shown that this one is at fault.
     REPLACED = auto()  # A new connection has taken over, and this one only waits for responses.
 
@@ -42,10 +44,12 @@ class Timer(IntEnum):
 
     WAKE = auto()  # Nothing has arrived soon after a wake-up.
     IDLE = auto()  # Nothing has arrived for three heartbeats.
-    KEEP_ALIVE = auto()  # Nothing was sent for one heartbeat. The server's own pings may be behind a download.
+    # Nothing was sent for one heartbeat. The client pings, because the server's own pings may be stuck behind a
+    # download.
+    KEEP_ALIVE = auto()
     HEARTBEAT = auto()  # Nothing has arrived for one heartbeat.
     PROBE = auto()  # The oldest probe is late.
-    STALL = auto()  # Even a slow line would have delivered its response.
+    STALL = auto()  # Even a slow network would have delivered the response to the oldest probe by now.
     OVERTAKEN = auto()  # A request that another server has answered is still unanswered here.
 
 
@@ -57,7 +61,7 @@ class Path:
         self.upload = Upload()
         self.download = Download(self.round_trips)
         self.heartbeat_s = self.period_s = heartbeat_s
-        """The period is longer while the connection is a standby."""
+        """`period_s` is the interval between pings. It exceeds `heartbeat_s` while the connection is a standby."""
         self.probes: deque[Probe] = deque()
         self.proven_at = -inf
         """When the latest answered probe was sent."""
@@ -68,7 +72,7 @@ class Path:
         self.refused_at = -inf
         """When the server returned `no_quorum`, unless it has served a request since."""
         self.is_in_outage = False
-        """The gateway has reported that it is not current."""
+        """Whether the gateway has reported an outage, during which it is not up to date with its log store."""
         self.overloaded_until = -inf
         """Until when the server counts as busy, because it has refused a write for that reason."""
         self._call_timeout_s = call_timeout_s
@@ -117,19 +121,27 @@ class Path:
             self._conclude(Standing.RESPONSIVE)
 
     def handle_request_sent(self, now: float, number: int, size: int) -> None:
-        if not self.download.has_backlog:  # Only a probe can show that a backlog has ended.
+        if not self.download.has_backlog:
+            # While a backlog of events downloads, a request does not postpone the next ping, because only a `Pong` can
+            # show that the backlog has ended.
             self._sent_at = now
         self.round_trips.handle_sent(now, number)
         self.upload.add(now, number, size)
 
     def handle_response(self, now: float, number: int) -> list[int]:
-        """Returns the earlier requests of a large upload, which may have arrived only just now."""
+        """Records a response, and returns the ids of the earlier requests of a large upload.
+
+        Those may have reached the server only just now, so the caller restarts their timers.
+        """
         self._overtaken_at = inf
         self.round_trips.handle_response(now, number)
         return self.upload.confirm(now, number)
 
     def handle_overtaken(self, now: float, sent_at: float) -> bool:
-        """Records that a request was answered only elsewhere. Returns whether one had been before it was sent."""
+        """Records that another connection has answered a request which this one got first, at `sent_at`.
+
+        Returns whether this connection was already overtaken in that way when the request was sent.
+        """
         is_repeated = self._overtaken_at <= sent_at
         self._overtaken_at = min(self._overtaken_at, now)
         return is_repeated
@@ -153,7 +165,8 @@ class Path:
             probe = self.probes.popleft()
         if probe is not None:
             took_s = now - probe.sent_at
-            if took_s < self._call_timeout_s:  # A longer wait is an outage or a sleep, and not the line's delay.
+            if took_s < self._call_timeout_s:
+                # A longer wait comes from an outage or a sleep, and is no measure of the network's delay.
                 self.round_trips.delay_s = took_s
             if not self.is_silent or took_s < MAX_TIMEOUT_S:
                 self.round_trips.handle_pong(took_s)
@@ -170,7 +183,7 @@ class Path:
         self._conclude(Standing.FAILED)
 
     def lacks_probe(self, now: float, since: float) -> bool:
-        """Whether it takes another probe to learn if the connection has worked since this time, and still does."""
+        """Whether it takes another ping to learn if the connection has worked since that time, and still does."""
         if self.probes:
             return self.probes[-1].sent_at < since and not self.has_failed
         return self.proven_at < since or now - self.proven_at >= MAX_TIMEOUT_S

@@ -14,12 +14,12 @@ from ._servers import LONGEST_DELAY_S, SHORTEST_DELAY_S
 HEALTHY_WANTED = 2
 INTERVAL_S = 1.0
 QUICK_ATTEMPTS = 3
-"""The interval doubles after this many scouts."""
+"""The number of discovery attempts after which the interval between them starts to double."""
 LONGEST_INTERVAL_S = 60.0
 
 
 class Scouts:
-    """The schedule of scouts."""
+    """The schedule of discovery attempts."""
 
     def __init__(self, random: Random) -> None:
         self.due = inf
@@ -28,7 +28,7 @@ class Scouts:
         self._healthy = 0
 
     def plan(self, now: float, healthy: int, members: int) -> None:
-        """Takes the numbers of healthy connections and of known servers."""
+        """Schedules or cancels the next discovery attempt, given the numbers of healthy connections and of servers."""
         has_lost, self._healthy = healthy < self._healthy, healthy
         if healthy >= min(HEALTHY_WANTED, max(members, 1)):
             self.due = inf

@@ -137,7 +137,7 @@ class SharedState(Mapping[str, Any]):
         self.optimistic._notify()
 
     def _replace(self, entries: Iterable[dict[str, Any]], revision: int) -> list[dict[str, Any]]:
-        """Takes a snapshot. Returns its differences from the previous entries, in the form of pushes."""
+        """Replaces the entries with a snapshot. Returns the differences, in the form of the server's state changes."""
         taken = {it["key"]: Entry(read_value(it, "value"), it["revision"]) for it in entries}
         for key in taken.keys() & self.optimistic.pending_keys:
             self.optimistic._observe_gap(key, taken[key].value(), taken[key].revision)
@@ -167,7 +167,10 @@ class SharedState(Mapping[str, Any]):
 def shown_as_pending(
     states: Mapping[str, SharedState], changes: Iterable[dict[str, Any]], by: str | None, shown: Callable[[], int]
 ) -> Iterator[list[int]]:
-    """Shows changes in the optimistic views. They are rolled back unless the block adds their revisions to the list."""
+    """Shows changes as pending in the optimistic views while the `with` block commits them.
+
+    The block adds their revisions to the yielded list. If it adds none, the changes are rolled back.
+    """
     writes = [
         (at, state.optimistic, state.optimistic._add(change, by))
         for at, change in enumerate(changes)

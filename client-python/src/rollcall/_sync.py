@@ -43,12 +43,15 @@ from ._values import JsonEncoder, copied, default_of, encode_checked, value_fiel
 from ._wire import without_none
 
 LONGEST_TIMEOUT_S = 500
-"""Servers remember an idempotency key for 600 s. A later retry would be applied again."""
+"""The limit on `timeout`. Servers remember an idempotency key for 600 s, so a later retry would be applied again."""
 LARGEST_BODY = 256 * 1024
 KEY_BYTES = 128
 LONGEST_UPDATE_DELAY_S = 1.0
 OWN_SUBJECT = "rollcall/server"
-"""Rate limits and idempotency keys belong to a subject. The slash keeps this one apart from ordinary user ids."""
+"""The default subject of the token that the client signs for itself.
+
+Rate limits and idempotency keys belong to a subject, and the slash keeps this one apart from ordinary user ids.
+"""
 OWN_RIGHTS = Rights(publish=["*"], publish_users=["*"], watch=["*"], look_up=["*"], register=[], revoke=True)
 OWN_TTL_S = 600
 
@@ -160,7 +163,8 @@ class SyncRollcall:
         entry = commits.entry_id({"room": room, "key": key}, None)
         if not isinstance(attempts, int) or attempts < 1:
             raise arguments.invalid("attempts", "a positive integer", attempts)
-        # All rounds share one key. A delayed request of an earlier round then cannot apply in addition to a later one.
+        # All rounds of reading and committing share one idempotency key. A delayed request of an earlier round then
+        # cannot be applied in addition to a later one.
         header = key_header(None)
         rounds: list[tuple[Any, dict[str, Any]]] = []
         while len(rounds) < attempts:
@@ -172,7 +176,7 @@ class SyncRollcall:
             if value is None:
                 return old
             conditions, changes = [{**entry, "revision": old.revision}], [{**entry, "set": value, "ttl_s": ttl_s}]
-            # A round may be repeated after `change` has run again, and has modified its earlier result.
+            # Copy the commit, because it may be sent again after a later call of `change` has modified the value.
             rounds.insert(0, (value, copied(commits.commit(conditions, changes, (), self._json_default), None)))
             if (result := self._commit_round(entry["key"], rounds, header)) is not None:
                 return result
@@ -352,7 +356,7 @@ class SyncRollcall:
         flags = {"dry_run": read_flag("dry_run", dry_run)}
         if read_flag("nested", nested):
             flags["nested"] = True
-        # Without a user, the server must refuse `False`, because a room cannot keep its state.
+        # Without a user, `state=False` is sent so that the server refuses it: erasing a room always erases its state.
         if state is not OMITTED and (read_flag("state", state) or user is OMITTED):
             flags["state"] = state
         body = self._body({**read_filter(room=room, prefix=prefix, user=user), **read_time(sent_since_ms), **flags})
@@ -392,9 +396,10 @@ class SyncRollcall:
     def _commit_round(
         self, key: str, rounds: list[tuple[Any, dict[str, Any]]], header: bytes | None
     ) -> StateEntry | None:
-        """Commits an update's newest round, or returns `None` after a conflict.
+        """Commits the newest attempt (round) of `update`, or returns `None` after a conflict.
 
-        If the key is taken, an earlier round was applied after all, and repeating it returns its result.
+        If the idempotency key is already in use, an earlier round was applied after all. The earlier rounds are then
+        sent again, and the server returns the stored result for the one that it applied.
         """
         for index, (value, payload) in enumerate(rounds):
             try:

@@ -1,7 +1,7 @@
-"""Gives a reader a turn before it counts as slow. The session decides whether to pause it afterwards.
+"""Lets the application read its buffered events (a *turn*) before the session pauses it as a slow reader.
 
 One read from a socket can hold 10,000 messages, and receiving them never suspends the connection's task. Without a
-turn, a reader that only counts would be paused after 1,024 of them, and the rest would be discarded.
+turn, even the fastest reader would be paused after 1,024 of them, and the rest would be discarded.
 """
 
 from __future__ import annotations
@@ -11,7 +11,10 @@ import asyncio
 from ._feed import MOST_WAITING, Feed
 
 IDLE_ITERATIONS = 16
-"""A turn ends after this many iterations of the event loop without a read. Returning a new handle takes several."""
+"""The wait for readers ends after this many iterations of the event loop without a read.
+
+A new handle takes several iterations to reach the application, which cannot read before that.
+"""
 TURN_S = 0.2
 """The longest that a reader which is making progress holds up its connection."""
 
@@ -24,7 +27,10 @@ class Turns:
         self._reads = 0
 
     def handle_news(self, feed: Feed) -> None:
-        """A reader gets its next turn only after it has caught up, so a slow one cannot throttle the others."""
+        """Schedules a turn for the feed's reader if its buffer is almost full.
+
+        A reader gets its next turn only after it has caught up, so a slow one cannot throttle the others.
+        """
         if len(feed.waiting) >= MOST_WAITING - 1 and not feed.has_had_turn:
             feed.has_had_turn = True
             self.due.append(feed)
