@@ -19,7 +19,8 @@ const TIMEOUT_MS = 15_000;
 export function drawBlocks(operator, report) {
   if (!report) return setRows(part("who-blocks"), []);
   const { name, subjects, blocks, connections } = report;
-  // A user without records can still be blocked by subject. A block would not stop one who is online without a token.
+  // If the server knows nothing of this name, offer to block it as a token subject. Do not offer that for a user who is
+  // online without a token, because a block would have no effect.
   const rows = (subjects.length > 0 || connections.length > 0 ? subjects : [name]).map((subject) => {
     const block = blocks.find((candidate) => candidate.subject === subject);
     const state = block ? ` is blocked until ${exact(block.expires_at_ms)}.` : " is not blocked.";

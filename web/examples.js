@@ -1,6 +1,9 @@
 // What the example pages share: the servers, values that outlast a reload, the token form, and lists.
 
-/** Generous, because a page that gives up cannot leave a draining server. */
+/**
+ * The timeout for the status request. It is long, because without the list of servers a page cannot leave a draining
+ * one.
+ */
 const STATUS_TIMEOUT_MS = 20_000;
 
 /** The tab's `sessionStorage`, or a substitute where the browser blocks it. */

@@ -8,7 +8,8 @@ import { PAGE } from "./room_index.js";
 const MAX_USERS = 20_000;
 
 /**
- * Only an operator's status counts the users. For other logins, the members of rooms stand in for them.
+ * Whether the cluster has too many users to download. Only an operator's status counts them, so for other logins the
+ * members of rooms are counted instead.
  * @param {Pick<Rollcall, "getStatus" | "getRooms">} rollcall
  */
 export async function hasManyUsers(rollcall) {

@@ -18,7 +18,7 @@ import { everySecond, exact } from "./time.js";
 /** @import { RoomIndex } from "./room_index.js" */
 /** @import { Route } from "./route.js" */
 
-/** Members listed. The Users view has all of them. */
+/** The most members that the room's panel lists. The Users view has all of them. */
 const NAMED = 100;
 
 export class Room {

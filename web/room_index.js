@@ -108,7 +108,7 @@ export class RoomIndex {
   }
 
   /**
-   * Reads the usage of the rooms that lead a column among all rooms with this prefix. Null except for operators.
+   * Reads the usage of the rooms with this prefix that rank highest in the column `by`. Null except for operators.
    * @param {string} prefix
    * @param {string} by
    * @param {number} limit

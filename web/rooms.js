@@ -11,11 +11,11 @@ import { ago, duration, everySecond } from "./time.js";
 /** @import { Route } from "./route.js" */
 /** @typedef {{ room: string, members?: number, usage?: Usage, state?: StateSize }} Row */
 
-/** Rooms listed. Others are found by their prefix. */
+/** The most rooms that the list shows. Others are found by their prefix. */
 const LIMIT = 200;
-/** Rooms in the panel of the largest ones. */
+/** The number of rooms in the panel of the largest ones. */
 const LARGEST = 5;
-/** That panel shows its age from this age on. */
+/** The panel of the largest rooms shows the age of its data once that is this old. */
 const STALE_MS = 3000;
 
 /** @type {Record<string, (row: Row) => number | undefined>} The figure that each column sorts by, largest first. */
@@ -104,7 +104,7 @@ export class Rooms {
   }
 
   /**
-   * Reads the first rooms by name and, if there are more, adds those that lead the sorted column.
+   * Reads the first rooms by name and, if there are more, adds those that rank highest in the sorted column.
    * @param {string} prefix
    * @param {string} sort
    */
@@ -127,7 +127,8 @@ export class Rooms {
     const states = new Map(largest?.map((state) => [state.room, state]));
     const prefix = this.#prefix;
     const figure = FIGURES[this.#sort];
-    // The server's ranking breaks ties by recent activity. Another order would show rooms whose usage is unknown.
+    // Break ties by recent activity, as the server's ranking does. Another order would show rooms that the ranking left
+    // out, whose usage is unknown.
     const isRanked = this.#listing?.rankedAt && this.#sort !== "room";
     const activity = (/** @type {Row} */ row) => (isRanked && row.usage?.last_revision) || 0;
     return [...new Set([...(sizes ?? members).keys(), ...(usage?.keys() ?? []), ...states.keys()])]

@@ -16,7 +16,7 @@ export function requestToken(getToken, request) {
   if (hasOwnDefault(getToken)) return getToken(undefined);
   // Identity SDKs merge their first argument into their own options, so the properties are not enumerable.
   const given = Object.defineProperty({}, "refresh", { value: request.refresh });
-  // The session must learn whether the callback reads the rooms.
+  // These are getters, so that the session can detect whether the callback reads the lists of rooms.
   for (const name of ["refused", "open"]) {
     if (name in request) Object.defineProperty(given, name, { get: () => Reflect.get(request, name) });
   }
@@ -256,8 +256,9 @@ export function readStrictOptions(method, given, known) {
 }
 
 /**
- * Refuses options after a call's last parameter, because they may be meant to narrow an audience or a deletion.
- * Only a final plain object counts: a callback also receives indexes, collections and events.
+ * Refuses an options object after a call's last parameter, because it may be meant to narrow an audience or a deletion.
+ * Other extra arguments are ignored, because a method that is passed as a callback also receives indexes, collections
+ * and events.
  * @param {string} method
  * @param {ArrayLike<unknown>} args
  * @param {number} count The number of parameters.
@@ -308,7 +309,10 @@ const warnings = new Set();
 const DESTRUCTIVE = /^(endSession|disconnectUser|deleteMessage|edit)/;
 const NARROWING =
   /^(if|unless|condition|expect|only|except|where|filter|dry|preview|simulate|device.|session|socket|connection)/i;
-/** @type {Record<string, [name: string, effect: string]>} By method, the arguments of `requireValue`. */
+/**
+ * By method, the option that `requireValue` checks, and the effect of omitting that option.
+ * @type {Record<string, [name: string, effect: string]>}
+ */
 const NARROWED_BY = {
   send: ["to", "send to the whole room"],
   sendMessage: ["to", "send to all subscribers"],
@@ -325,7 +329,7 @@ const NAME_OPTIONS = ["device", "to", "prefix", "inbox", "room", "user", "from",
 const PADDED_JWT = /^\s*[\w-]+\.[\w-]+\.[\w-]+\s*$/;
 const PARAMETER_DEFAULT = /^[^(]*\(\s*(?:[\w$]+|\{[^{}]*\})\s*=\s*/;
 const TRANSPILED_DEFAULT = /\?\s*arguments\[0\]\s*:\s*/;
-/** The defaults of a parameter that stands for the token request. */
+/** Matches the default values, such as `{}`, which show that a `getToken` parameter expects the token request. */
 const REQUEST_DEFAULT = /^(?:\{\s*(?:\}|refresh\b)|undefined\b|void 0)/;
 const USERNAME_BYTES = 128;
 const FORBIDDEN = new RegExp("[\\p{White_Space}\\p{Cc}\\p{Cs}]", "u");

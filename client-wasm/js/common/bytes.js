@@ -53,7 +53,8 @@ export function decodeBytes(payload, field) {
 }
 
 /**
- * Prefers the runtime's own decoder, because the loop was the largest cost of opening a document outside Yjs.
+ * Prefers the runtime's own decoder. Apart from Yjs itself, decoding in a loop was the largest cost of opening a Yjs
+ * document.
  * @param {string} text
  * @returns {Uint8Array}
  */
@@ -62,7 +63,8 @@ function fromBase64(text) {
   if (Bytes.fromBase64) return Bytes.fromBase64(text);
   if (Buffer && text.length >= MIN_BUFFER_CHARS) {
     const buffer = Buffer.from(text, "base64");
-    // `Buffer` skips the invalid characters that `atob` refuses, and can share its memory with other values.
+    // `Buffer` skips invalid characters, so a short result is left to `atob`, which refuses them. The bytes are copied,
+    // because a `Buffer` can share its memory with other values.
     if (buffer.length === Buffer.byteLength(text, "base64")) return new Uint8Array(buffer);
   }
   const binary = atob(text);
@@ -71,7 +73,7 @@ function fromBase64(text) {
   return bytes;
 }
 
-/** Below this, the loop is faster. */
+/** For Base64 text shorter than this, `atob` and a loop are faster than `Buffer`. */
 const MIN_BUFFER_CHARS = 256;
 /** Keeps calls far below the engines' limits on the number of arguments. */
 const CHUNK_BYTES = 8192;

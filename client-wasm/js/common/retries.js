@@ -50,7 +50,7 @@ export const isRefusal = ({ code, field }) =>
 
 export const backOff = (/** @type {number} */ ms) => Math.min(2 * ms, MAX_RETRY_MS);
 
-/** Spreads the attempts of the pages that one outage has hit. */
+/** Randomizes a pause, so that the pages that one outage has hit do not all retry at once. */
 export const jitter = (/** @type {number} */ ms) => ms * (0.5 + Math.random());
 
 export const MIN_RETRY_MS = 500;

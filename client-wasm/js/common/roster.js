@@ -104,7 +104,10 @@ export class Roster {
     return copy;
   }
 
-  /** After a gap, no change is a replay. A restored cluster reports registrations with their old revisions. */
+  /**
+   * Stops treating changes with old revisions as replays of the snapshot. This is needed after missed events, because a
+   * restored cluster reports registrations with their old revisions.
+   */
   endReplay() {
     this.#snapshotRevision = -1;
   }
@@ -136,7 +139,7 @@ export class Roster {
     const details = addDetails({}, change);
     const before = this.#members.get(username);
     const addresses = before?.addresses.filter(({ device }) => device !== details.device) ?? [];
-    // A member that keeps another device is shown with that one's fields, as in `members`.
+    // If a member is still online on another device, the event has that device's fields, as `members` does.
     const isKept = type === "UserDisconnected" && online;
     if (isKept) Object.assign(event, addresses[addresses.length - 1], details);
 

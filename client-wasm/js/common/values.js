@@ -13,7 +13,7 @@ export function copyArgument(value) {
   try {
     return copyPart(value, 0);
   } catch {
-    // It is circular or has a getter that throws, and the call reports that.
+    // The value is circular or has a getter that throws. The call reports that when it checks its arguments.
     return value;
   }
 }
@@ -26,7 +26,7 @@ export function copyArgument(value) {
 function copyPart(value, depth) {
   if (typeof value !== "object" || value === null) return value;
   if (depth > MAX_DEPTH) throw new RangeError();
-  // A `Buffer` stays one, and its own `slice` would share the memory.
+  // A `Buffer` is copied with the `slice` of `Uint8Array`, because its own `slice` would share the memory.
   if (isBytes(value)) return ArrayBuffer.isView(value) ? Uint8Array.prototype.slice.call(value) : value.slice(0);
   if ("toJSON" in value || !["Object", "Array"].includes(typeOf(value))) {
     return findLoss(value) ? value : JSON.parse(JSON.stringify(value));
@@ -172,7 +172,7 @@ export function sortedIndex(list, compare) {
   return low;
 }
 
-/** Far more than a server accepts. */
+/** The deepest nesting that is copied, which is far more than a server accepts. */
 const MAX_DEPTH = 256;
 /** Ends the walk through a circular value early. */
 const MAX_PLAIN_DEPTH = 16;

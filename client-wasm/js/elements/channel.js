@@ -192,5 +192,8 @@ export function leave(handle) {
 
 /** @type {Map<string, Channel>} */
 const CHANNELS = new Map();
-/** Covers a swap that removes the old element some frames before it inserts the new one. */
+/**
+ * How long a channel stays open without elements. Turbo or htmx may remove the old element some frames before inserting
+ * the new one.
+ */
 const LINGER_MS = 1000;

@@ -14,14 +14,18 @@ let tokenUrl;
 let signingIn;
 let hasNoToken = false;
 
-/** @type {Set<() => void>} After a revocation, the client only keeps asking for a token, and its handles stay open. */
+/**
+ * Called when the token route reports a sign-out. The channels need this after a revocation, because the client itself
+ * only keeps requesting a token, and leaves their handles open.
+ * @type {Set<() => void>}
+ */
 export const signOutListeners = new Set();
 
 /** Whether the page has no token route, or the route has answered that no user is signed in. */
 export const isSignedOut = () => hasNoToken;
 
 export async function getClient() {
-  // Otherwise the new page's rooms would be joined as the previous user.
+  // Wait for the token refresh after a sign-in. Otherwise the new page's rooms would be joined as the previous user.
   await signingIn;
   return (connecting ??= connect().catch((error) => {
     connecting = undefined;
@@ -29,7 +33,10 @@ export async function getClient() {
   }));
 }
 
-/** Turbo and htmx keep the client across a sign-in, which the new page announces with another token URL. */
+/**
+ * Refreshes the token if the page's token URL has changed. Turbo and htmx keep the client across a sign-in, so a new
+ * URL is how a page announces another user.
+ */
 export function followSignIn() {
   const current = setting("token-url") ?? "";
   if (tokenUrl === undefined || current === tokenUrl) return;
@@ -39,7 +46,8 @@ export function followSignIn() {
 }
 
 async function connect() {
-  // The page after a sign-out may have no element, and Back would then reuse the previous user's token.
+  // Check the token URL on every Turbo visit. The page after a sign-out may have no Rollcall element, and the Back
+  // button would then reuse the previous user's token.
   document.addEventListener("turbo:load", followSignIn);
 
   const client = await Rollcall.connect({
@@ -71,7 +79,7 @@ async function fetchToken(request) {
 
   const url = new URL(tokenUrl, document.baseURI);
   if (url.searchParams.has("rooms")) {
-    // The first request starts before the client knows any room.
+    // Add the rooms of the page's elements, because the first token request starts before the client knows any room.
     const elements = document.querySelectorAll("rollcall-stream[room], rollcall-presence[room]");
     const shown = [...elements].map((element) => element.getAttribute("room"));
     url.searchParams.set(

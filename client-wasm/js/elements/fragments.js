@@ -3,8 +3,9 @@
 /** @import { RoomMessage } from "rollcall-client" */
 
 /**
- * Any member can send the event `html`, but none can set `published`. The author of an `editable` message is a member,
- * and a replay has that member's last edit in place of the published data.
+ * Whether a message is HTML from the back end, and so is safe to insert into the page. Any member can send the event
+ * `html`, but none can set `published`. An `editable` message is refused too, because its author is a member, and a
+ * replay has that member's last edit in place of the published data.
  * @param {RoomMessage} message
  */
 export function isFragment({ event, data, published, editable, edited_by_author }) {
@@ -34,8 +35,8 @@ export async function applyFragment(html, source) {
 }
 
 /**
- * A page's query can already include the row that a fragment inserts. Turbo then removes the element with the same id,
- * and this does so for htmx.
+ * Applies a fragment with htmx, and removes the older elements whose ids it has duplicated. The server may already have
+ * rendered the row that the fragment inserts. Turbo removes such duplicates by itself, but htmx does not.
  * @param {any} htmx
  * @param {string} html
  * @param {string[]} ids

@@ -70,7 +70,7 @@ class Presence {
     this.#scheduleRender();
   }
 
-  /** A crowd that arrives together is rendered once. */
+  /** Delays the rendering, so that a burst of joins renders the list only once. */
   #scheduleRender = () => {
     if (this.#renderTimer !== undefined) return;
     this.#renderTimer = setTimeout(() => {
@@ -94,7 +94,7 @@ function parseMeta(text) {
  * @param {Member[]} members
  */
 function render(element, members) {
-  // A page from a cache also has the members of its last visit.
+  // Remove the members shown so far, including those that a cached page has kept from its last visit.
   for (const shown of element.querySelectorAll("[data-member]")) shown.remove();
 
   const template = element.querySelector("template");

@@ -82,7 +82,8 @@ export class RoomElement extends Base {
     if (!this.#channel || !isRendered) return;
 
     followSignIn();
-    // htmx's history can also morph a cached page into the current one.
+    // A `state` of "live" or "stale" was written by this script, so the element comes from a page cache. That also
+    // detects a cached page that htmx's history has morphed into the current one.
     const state = this.getAttribute("state");
     this.#channel.add(this, state === "live" || state === "stale");
   }

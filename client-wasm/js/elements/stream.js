@@ -27,7 +27,10 @@ export class StreamElement extends RoomElement {
 class Stream {
   #channel;
   #room;
-  /** @type {Handle | undefined} The handle that continues the current rendering. An older one only notes changes. */
+  /**
+   * The handle whose messages are applied to the page. A handle from before the last rendering only sets `#hasChanged`.
+   * @type {Handle | undefined}
+   */
   #source;
   /** @type {number | undefined} The revision after which the page needs messages. */
   #since;
@@ -35,7 +38,7 @@ class Stream {
   #url;
   /** Whether the room may have changed since the last rendering arrived. */
   #hasChanged = false;
-  /** Whether a rendering that waits for its handle may lack an earlier change. */
+  /** Whether the page's HTML, whose handle is still opening, may lack a change from before it arrived. */
   #mayBeBehind = false;
   #gapAtMs = -Infinity;
   #events = new Throttle(() => this.#announce());
@@ -55,14 +58,16 @@ class Stream {
     const feed = await client.listen(this.#room, { ...options, since: this.#since });
     if (feed.recovered !== false && !feed.truncated) return feed;
 
-    // The remaining fragments could depend on the missing ones.
+    // Some messages after `since` are gone. Subscribe again without a replay, because the remaining fragments could
+    // depend on the missing ones.
     leave(feed);
     return client.listen(this.#room, options);
   }
 
   /**
    * @param {RoomElement} element
-   * @param {boolean} isCopy Its `since` covers fragments, but the page may have been cached before a fetch ended.
+   * @param {boolean} isCopy Whether the element comes from a page cache. Its `since` then covers the fragments that it
+   *   shows, but the page may have been cached before a fetch for another change ended.
    */
   onRender(element, isCopy) {
     const since = readRevision(element.getAttribute("since"));
@@ -84,7 +89,8 @@ class Stream {
   onOpen(handle) {
     if (!this.#channel.handle) this.#hasChanged = true;
     if (!handle.recovered) this.#since = undefined;
-    // State is not replayed, so a key could have been deleted after `since`.
+    // State changes are not replayed. So in a room with state, the page may lack a change even after a complete replay
+    // of the messages.
     const isComplete = handle.recovered && handle.state.size === 0;
     if (!isComplete && (this.#mayBeBehind || this.#hasChanged)) this.#events.request();
     this.#mayBeBehind = false;
@@ -109,8 +115,9 @@ class Stream {
   }
 
   /**
-   * The client reports a gap once for each subscription, without naming it. The changes after the first report arrive
-   * as ordinary events, unless they were evicted.
+   * Requests one `rollcall:change` event after the client has missed events. The client reports such a gap once for
+   * each subscription, without naming the subscription, so reports soon after the first are ignored. The changes after
+   * the first report arrive as ordinary events, unless they were evicted.
    */
   #noteGap() {
     if (performance.now() - this.#gapAtMs < SAME_GAP_MS && !this.#source?.truncated) return;
@@ -148,7 +155,8 @@ class Stream {
       return this.#noteChange();
     }
 
-    // Back restores a copy of the page, which must resume after the fragments that it shows.
+    // Advance the `since` attribute, because the Back button restores a copy of the page, which must resume after the
+    // fragments that it shows.
     if (handle !== this.#source || store === false) return;
     for (const element of this.#channel.elements) {
       const shown = readRevision(element.getAttribute("since")) ?? 0;
@@ -163,7 +171,8 @@ class Stream {
 
   #announce() {
     const elements = [...this.#channel.elements];
-    // Turbo ignores a refresh during a visit, and a frame that keeps cancelling its request never loads.
+    // Postpone the event while Turbo is loading. It ignores a refresh during a visit, and a frame whose request is
+    // cancelled by each refresh would never load.
     if (elements.some((element) => refreshed(element)?.hasAttribute("aria-busy"))) return this.#events.request();
 
     for (const element of elements) {

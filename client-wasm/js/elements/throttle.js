@@ -1,6 +1,6 @@
 // Turns a burst of requests into few calls, the last of which follows the last request.
 
-/** It starts paused. */
+/** A new throttle is paused, and makes no call before `resume`. */
 export class Throttle {
   #call;
   #isDue = false;
@@ -39,6 +39,6 @@ export class Throttle {
   };
 }
 
-/** The changes of one transaction arrive within this time. */
+/** How long to wait for further requests before a call. The changes of one transaction arrive within this time. */
 const GATHER_MS = 50;
 const INTERVAL_MS = 500;

@@ -18,7 +18,7 @@ export const environments = {
 
     for (const name of ["TextDecoder", "TextEncoder"]) {
       const global = Object(globalThis);
-      // Jest's jsdom environment hides those of Node.js.
+      // Jest's jsdom environment hides these globals of Node.js, so take them from its `util` module.
       const found = global[name] ?? global.process?.getBuiltinModule?.("util")[name];
       if (!found) {
         throw failure("internal", `rollcall: this runtime has no ${name}; import a polyfill before connect()`);

@@ -32,14 +32,21 @@ export class Connection {
   #listeners = new Set();
   /** @type {Map<string, Set<OnReset>>} By feed, the functions that render its mounted hooks, hidden or not. */
   #holders = new Map();
-  /** @type {Rollcall | undefined} The client whose user is followed. It outlasts `client` while hooks are hidden. */
+  /**
+   * The client whose changes of user and permissions are observed. It stays set after `client` is cleared, while hidden
+   * hooks still have feeds.
+   * @type {Rollcall | undefined}
+   */
   #followed;
   #grants = new Grants();
   /** @type {unknown} The user of the last token. */
   #tokenUser;
-  /** @type {{ tokenUser: unknown, subject: unknown } | undefined} The closed client's, until the next has connected. */
+  /**
+   * The user of the client that was closed. It is kept until the next client has connected, to detect a change of user.
+   * @type {{ tokenUser: unknown, subject: unknown } | undefined}
+   */
   #lastLogin;
-  /** @type {Claim[]} Oldest first. */
+  /** @type {Claim[]} The `meta` options of the mounted hooks, oldest first. */
   #claims = [];
   /** Whether the last call of `getToken` returned no token. */
   #isSignedOut = false;
@@ -64,7 +71,7 @@ export class Connection {
         if (this.#lastLogin && this.#lastLogin.tokenUser !== this.#tokenUser) this.#forgetLastLogin();
         return token;
       } catch (error) {
-        // A token route also fails after a sign-out.
+        // The failure may mean that the user has signed out, so discard the previous user's values.
         if (this.#lastLogin) this.#forgetLastLogin();
         throw error;
       }
@@ -85,7 +92,10 @@ export class Connection {
     };
   };
 
-  /** Calls `getToken` again if it had no token. The client does not, while a server accepts it without one. */
+  /**
+   * Calls `getToken` again if it last returned no token. The client would not do so by itself while a server accepts it
+   * without a token.
+   */
   checkSignIn() {
     if (!this.#isSignedOut || !this.client) return;
     this.#isSignedOut = false;
@@ -132,7 +142,8 @@ export class Connection {
         const holders = this.#holders.get(key);
         if (!holders?.delete(render) || holders.size > 0) continue;
         this.#holders.delete(key);
-        // A hook whose list of rooms has changed holds the others again right after this.
+        // Close the feed a microtask later, because a hook whose list of rooms has changed calls `hold` again right
+        // after this for the rooms that it keeps.
         queueMicrotask(() => this.find(key)?.isPaused && this.find(key)?.release());
       }
     };
@@ -149,14 +160,15 @@ export class Connection {
     const feed = this.find(key);
     const json = metaKey(meta);
     if (feed?.source.as === undefined) return undefined;
-    // An effect that runs again keeps its rank.
+    // An effect that runs again with the same `meta` keeps its position, so it does not override a newer one.
     const known = this.#claims.find((claim) => claim.owner === owner && claim.feed === feed && claim.json === json);
     const claim = known ?? { owner, feed, meta: copyArgument(meta), json, isReleased: false };
     claim.isReleased = false;
     if (!known) this.#replaceClaims(feed, [...this.#claims, claim]);
     return () => {
       claim.isReleased = true;
-      // A changed `meta` is claimed right after this, and other members must not see an older one in between.
+      // Wait a microtask, because a hook whose `meta` has changed calls `claimMeta` again right after this. Other
+      // members must not see another hook's older `meta` in between.
       queueMicrotask(() =>
         this.#replaceClaims(
           feed,
@@ -178,7 +190,10 @@ export class Connection {
     if (after && after !== before) after.feed.setMeta(after.meta, before !== undefined && before.json !== after.json);
   }
 
-  /** @param {Feed[]} feeds Two feeds. With different options, they can still share a registration. */
+  /**
+   * Whether two feeds register the same member on the same device, which they can even with different options.
+   * @param {Feed[]} feeds Two feeds.
+   */
   #isSameMember(...feeds) {
     const client = /** @type {{ device?: string } | null} */ (this.client);
     const [a, b] = feeds.map(({ source }) => `${source.room} ${source.as} ${source.device ?? client?.device}`);
@@ -199,7 +214,7 @@ export class Connection {
       (error) => {
         if (this.#opening !== opening) return;
         this.#opening = undefined;
-        // The download of the module failed. `useRollcall` has no feed that would try again.
+        // The WebAssembly module could not be downloaded. Retry here, because `useRollcall` has no feed that would.
         if (!this.#external && error.code === "unreachable") {
           this.#retryTimer = setTimeout(() => this.#open(true), jitter(MAX_RETRY_MS));
           if (isRetry) return;
@@ -241,14 +256,20 @@ export class Connection {
     for (const feed of this.#feeds.values()) feed.changeUser();
   };
 
-  /** The user may have changed while the provider was hidden. Its new client emits no `userchanged`. */
+  /**
+   * Discards the previous user's values and waiting calls. The user may have changed while the provider was hidden, and
+   * the provider's new client emits no `userchanged` for that.
+   */
   #forgetLastLogin() {
     this.#lastLogin = undefined;
     for (const feed of this.#feeds.values()) feed.failWaitingCalls();
     this.#onUserChanged();
   }
 
-  /** @param {Source} refused Hidden hooks with other options would be refused too. */
+  /**
+   * Discards the values that hidden hooks keep for this room and member, because they would be refused too.
+   * @param {Source} refused The source of the feed that was refused with `forbidden`.
+   */
   #dropRoom({ room, as }) {
     if (room === undefined) return;
     for (const feed of this.#feeds.values()) {
@@ -274,7 +295,8 @@ export class Connection {
 }
 
 /**
- * Tells users apart before a server does, which can take as long as an outage. Any other token counts as its own user.
+ * Returns a JWT's subject, to detect a change of user without waiting for a server, which may be unreachable. A token
+ * without a readable subject counts as a user of its own.
  * @param {string | null | undefined} token
  */
 function userOf(token) {

@@ -72,7 +72,7 @@ export class Feed {
   #handle;
   /** @type {MessageList | undefined} */
   #list;
-  /** The rooms of a source with `kind`. */
+  /** The rooms of a hook that reads several of them. Its source has a `kind`. */
   #rooms = new RoomSet({
     since: () => this.#since,
     read: () => this.#next,
@@ -89,20 +89,23 @@ export class Feed {
   #attempt;
   /** @type {AbortController | undefined} */
   #retries;
-  /** The calls that wait for a join in progress. */
+  /** The number of calls that wait for a join in progress. */
   #waiting = 0;
   #isOpening = false;
   #isClosed = false;
   #isPaused = false;
   /** Counts the pauses, each of which abandons the attempt in progress. */
   #pauses = 0;
-  /** Counts the changes of user that the client cannot know of. */
+  /** Counts the changes of user that happened while the provider was hidden, for which the client emits no event. */
   #logins = 0;
   /** @type {Snapshot | undefined} The values from before a pause. */
   #kept;
   /** Whether the handle has yet to load the messages of `#kept`. */
   #isRestoring = false;
-  /** @type {Map<string | undefined, { cluster: unknown, revision: number }>} By room, the last call of `onMessage`. */
+  /**
+   * By room, the last message that was passed to `onMessage`.
+   * @type {Map<string | undefined, { cluster: unknown, revision: number }>}
+   */
   #announced = new Map();
   /** The snapshot of the last notification. */
   #notified = CONNECTING;
@@ -110,7 +113,11 @@ export class Feed {
   #group;
   /** @type {StateCopy | undefined} */
   #state;
-  /** @type {"none" | "published" | "deferred"} The writes of this task since React last read the snapshot. */
+  /**
+   * Whether state writes were made since React last read the snapshot: none, one that the snapshot shows, or further
+   * ones that `read` has yet to add.
+   * @type {"none" | "published" | "deferred"}
+   */
   #writes = "none";
   /** @type {Partial<Record<"close" | "retry" | "restore" | "publish", ReturnType<typeof setTimeout>>>} */
   #timers = {};
@@ -153,7 +160,10 @@ export class Feed {
     return this.#source.since ?? this.#source.options?.since;
   }
 
-  /** After a restart or restore, no server knows what followed `since`, so the handle cannot call it truncated. */
+  /**
+   * Whether messages after `since` may be missing. After a cluster restart or restore, no server knows what followed
+   * `since`, so the handle reports a lost position instead of `truncated`.
+   */
   get #hasGap() {
     return Boolean(this.#handle?.truncated || (this.#since !== undefined && Object(this.#handle)[HAS_LOST_POSITION]));
   }
@@ -194,7 +204,8 @@ export class Feed {
     return () => {
       unwatch?.();
       this.#subscribers.delete(subscriber);
-      // The delay lets a remounted component take over the feed, or one with other options the registration.
+      // Release the feed after a delay, so that a remounted component can take it over, or a feed with other options
+      // can take over its registration.
       if (this.#subscribers.size === 0 && !this.#isClosed) this.#timers.close = setTimeout(() => this.release());
     };
   }
@@ -242,7 +253,7 @@ export class Feed {
     this.#announced.clear();
     this.#state?.clear();
     this.#publishReset();
-    // The client fails a pending attempt if another user made it.
+    // An attempt in progress needs no restart, because the client fails it if the previous user started it.
     if (this.#isOpening || this.#isPaused) return;
     clearTimeout(this.#timers.retry);
     this.#start();
@@ -265,12 +276,15 @@ export class Feed {
     if (this.#isPaused) return;
     // Ends the client's pause after a refused or missing token. Another refusal arrives as an event.
     if (this.#cause?.code === "unauthenticated") this.#client?.refreshToken().catch(() => {});
-    // A hook that could not add a room is still connected.
+    // A hook that only failed to add a room is still connected, so retry just those rooms.
     if (this.#next.status !== "error") return this.#rooms.retry();
     this.#reopen();
   }
 
-  /** @param {Gain | undefined} gain What the client's new token adds. */
+  /**
+   * Passes on the permissions that the client's new token adds, so that a refused room can be tried again.
+   * @param {Gain | undefined} gain Matches the names that those permissions may cover.
+   */
   setGain(gain) {
     this.#recovery.setGain(gain);
   }
@@ -340,7 +354,7 @@ export class Feed {
    */
   async load(work) {
     const result = await this.run(() => work(/** @type {MessageList} */ (this.#list)));
-    // The caller may want to scroll to the new messages.
+    // Publish the snapshot now, because the caller may want to scroll to the new messages.
     if (!this.#isClosed) this.#publish();
     return result;
   }
@@ -392,14 +406,14 @@ export class Feed {
       this.#rooms.startAttempt();
       return (this.#attempt = this.#open(() => this.#isClosed || pauses !== this.#pauses));
     };
-    // The snapshot has the final error.
+    // The rejection is ignored, because `#handleFailure` has put the error into the snapshot.
     repeat(attempt, (error) => this.#handleFailure(error, pauses), this.#retries.signal).catch(() => {});
   }
 
   /**
    * Returns whether to try again.
    * @param {RollcallError} error
-   * @param {number} pauses Their number when the attempt started.
+   * @param {number} pauses The value of `#pauses` when the attempt started.
    */
   #handleFailure(error, pauses) {
     if (error.code === "forbidden") this.#host.onForbidden();
@@ -412,7 +426,8 @@ export class Feed {
       this.#fail(error);
       return false;
     }
-    // A hook with values is reconnecting, for which an outage is no error.
+    // A hook that still shows its values from before a pause has the status "reconnecting", and reports no error for an
+    // outage.
     this.#report(this.#kept && error.code !== "unauthenticated" ? null : error);
     return true;
   }
@@ -441,7 +456,8 @@ export class Feed {
     if (this.#state) this.#group?.attach(this.#state, handle, client);
     handle.on("error", (error) => (error.field === "sub" ? this.changeUser() : this.#fail(error)));
 
-    // A gateway with a slow store can serve a join during its outage.
+    // A gateway with a slow log store can accept a join while it reports an outage. The status stays "reconnecting" in
+    // that case.
     const isInOutage = Object(client).reconnectCause?.()?.code === "no_quorum";
     this.#set({ status: isInOutage ? "reconnecting" : "connected", error: null });
     if (registration !== this.#registration) this.#sendRegistration();
@@ -450,7 +466,10 @@ export class Feed {
     return handle;
   }
 
-  /** @param {Rollcall} client A provider that was hidden has a new one. */
+  /**
+   * Sets the client, which is a new one after the provider was hidden.
+   * @param {Rollcall} client
+   */
   #setClient(client) {
     for (const event of client === this.#client ? [] : CAUSE_EVENTS) {
       this.#client?.off(event, this.#readCause);
@@ -468,7 +487,8 @@ export class Feed {
   async #restore(handle, kept, retryMs = MIN_RETRY_MS) {
     const { kind, options } = this.#source;
     try {
-      // The replay brings these messages again, and pages could overtake it.
+      // With `since`, the replay delivers these messages again, and pages of history could overtake it. So only wait
+      // for the replay, with a ping.
       if (kind === "feed" && this.#since !== undefined && kept === this.#kept) await this.#client?.ping();
       else if (kind === "feed") await this.#rooms.restore(kept.messages, options.user, this.#client?.welcome?.subject);
       else await Object(this.#list)[RESTORE]?.(kept);
@@ -495,7 +515,8 @@ export class Feed {
   }
 
   /**
-   * Each new handle replays the messages after `since`. Notes a message that is not such a repeat.
+   * Whether `onMessage` has already received this message, which happens because each new handle replays the messages
+   * after `since`. If not, records its revision.
    * @param {RoomMessage & { room?: string }} message
    */
   #isRepeated({ room, revision, store }) {
@@ -545,23 +566,25 @@ export class Feed {
   }
 
   #readCause = () => {
-    // The method is not declared, so a test double lacks it.
+    // `reconnectCause` is not part of the client's public types, so an application's test double may lack it.
     const cause = Object(this.#client).reconnectCause?.();
-    // A new token usually replaces an expired one at once.
+    // A refused token discards the values from before a pause. An expired one does not, because a new token usually
+    // replaces it at once.
     if (cause?.code === "unauthenticated" && isRefusal(cause) && cause.field !== "exp") this.dropKept();
     if (cause?.message === this.#cause?.message) return;
     this.#cause = cause;
     this.#set({});
   };
 
-  /** `truncated` can change without a message. */
+  /** Publishes a new snapshot after missed events, because `truncated` can change without a message. */
   #onGap = () => this.#set({});
 
   /** @param {RollcallEvents["state"]} event */
   #onState = ({ state, code = "closed" }) => {
     // The client still calls a listener that was removed after the event was queued.
     if (!this.#handle) return;
-    // A member's handle reports the cause next, such as a revocation. Leaving first would hide it from later calls.
+    // A member's handle is about to report the exact error, such as a revocation. Leaving the room first would hide
+    // that error from later calls.
     if (code === "unauthenticated" && this.#source.as !== undefined) return;
     if (state !== "closed") this.#set({ status: state === "connected" ? "connected" : "reconnecting" });
     else {
@@ -577,7 +600,8 @@ export class Feed {
   #report(error) {
     const client = Object(this.#client);
     this.#readCause();
-    // The client has no cause if `getToken` fails only during an outage.
+    // If `getToken` fails only while the servers are unreachable, the client has no reconnect cause. The hook then
+    // shows an outage instead of a token error.
     const isOutage = client.welcome && client.state !== "connected" && client.reconnectCause && !this.#cause;
     const isTokenFailure = error?.code === "unauthenticated" && !isRefusal(error);
     this.#set({ error: isOutage && isTokenFailure ? null : error });
@@ -631,7 +655,7 @@ export class Feed {
   }
 
   /**
-   * Also reaches the hidden hooks, which have no subscription.
+   * Publishes the snapshot, and also renders the hidden hooks, which have no subscription.
    * @param {RollcallError} [cause]
    */
   #publishReset(cause) {

@@ -27,15 +27,18 @@ export class Grants {
 }
 
 /**
- * The first retry starts at once, and further ones back off. A refused retry fetches a token and renders the hooks, and
- * either can cause the next.
+ * Schedules the retries of a refused feed. The first starts at once, and further ones back off. Without that they could
+ * loop: a refused retry fetches a token and renders the hooks, and either can cause the next retry.
  */
 export class Recovery {
   #refused;
   #retry;
-  /** @type {Gain | undefined} That of the last token. It is kept for a refusal that arrives after the token. */
+  /**
+   * The permissions that the last token added. They are kept for a refusal that arrives after the token.
+   * @type {Gain | undefined}
+   */
   #gain;
-  /** @type {Set<string> | undefined} The names of the retry that waits for the end of the pause. */
+  /** @type {Set<string> | undefined} The refused names to retry when the backoff ends. */
   #due;
   #pauseMs = MIN_RETRY_MS;
   /** @type {ReturnType<typeof setTimeout> | undefined} */
@@ -56,7 +59,7 @@ export class Recovery {
     this.check();
   }
 
-  /** Call it after each refusal. */
+  /** Requests a retry of the refused names that the last token may allow. Call it after each refusal. */
   check() {
     const names = this.#gain ? this.#refused().filter(this.#gain) : [];
     if (names.length === 0) return;

@@ -18,8 +18,8 @@ import { compareCodePoints, sortedIndex } from "../common/values.js";
  * }} StateSnapshot
  */
 /**
- * `writes` has the member's unanswered writes by key, `delayed` those that may be unsent, and
- * `findLive` a live copy that follows a key.
+ * What a copy needs from its `StateGroup`. `writes` has the member's unanswered writes by key, and `delayed` has those
+ * that may be unsent. `findLive` returns a live copy that follows a key.
  * @typedef {{
  *   writes: ReadonlyMap<string, Write[]>,
  *   delayed: ReadonlySet<Write>,
@@ -55,7 +55,7 @@ export class StateCopy {
   #hasPendingChanged = false;
 
   /**
-   * @param {readonly string[]} prefixes Those of the followed keys.
+   * @param {readonly string[]} prefixes The prefixes of the keys that this copy follows.
    * @param {Peers} peers
    */
   constructor(prefixes, peers) {
@@ -77,7 +77,7 @@ export class StateCopy {
     this.outdate([...this.#entries.map(({ key }) => key), ...this.#pending.keys(), ...keysOf(this.source)]);
   }
 
-  /** Keeps all values, including those of pending writes. */
+  /** Detaches the copy from its handle, and keeps all values, including those of pending writes. */
   pause() {
     this.rollBack();
     this.source = undefined;
@@ -88,7 +88,7 @@ export class StateCopy {
     }
   }
 
-  /** Keeps the confirmed entries. */
+  /** Detaches the copy after an error. It keeps the confirmed entries, and drops the pending writes. */
   end() {
     this.source = undefined;
     this.phase = "ended";
@@ -116,7 +116,8 @@ export class StateCopy {
   }
 
   /**
-   * Shows a new write. A live copy does not read its source for that, because it may have half a commit.
+   * Shows a new write as pending. A live copy applies it to its own value, because the handle may already have a commit
+   * that the other copies have not received yet.
    * @param {Write} write
    */
   showWrite(write) {
@@ -156,7 +157,10 @@ export class StateCopy {
     else this.#applied.set(key, [write]);
   }
 
-  /** Undoes the failed writes while the source may have half a commit. Returns whether there were any. */
+  /**
+   * Removes the failed writes from the shown values, and returns whether there were any. It does not read the handle,
+   * which may have a commit that the other copies have not received yet.
+   */
   rollBack() {
     const keys = this.phase === "live" ? [...this.#failed] : [];
     this.#failed.clear();
@@ -205,7 +209,7 @@ export class StateCopy {
     return { value: isPending ? this.#pending.get(key) : entry?.value, revision: entry?.revision ?? 0, isPending };
   }
 
-  /** The parts that have not changed keep their identity. */
+  /** Returns an immutable snapshot. The parts that have not changed since the last one keep their identity. */
   snapshot() {
     if (!this.#hasEntriesChanged && !this.#hasPendingChanged) return this.#snapshot;
     const { state, revision } = this.#hasEntriesChanged ? copyEntries(this.#entries) : this.#snapshot;
@@ -223,7 +227,8 @@ export class StateCopy {
    */
   #updateLive(key, source) {
     this.#updateEntry({ key, value: source.get(key), revision: source.revision(key) });
-    // This runs for each write, so a search would make a burst on one key quadratic.
+    // Search for unsent writes only if there can be any. This runs for each write, so a search every time would make a
+    // burst of writes to one key take quadratic time.
     const candidates = this.#peers.delayed.size > 0 ? this.#peers.writes.get(key) : undefined;
     const unsent = candidates?.filter(({ commit }) => !commit.isSent) ?? [];
     if (unsent.length === 0 && !source.optimistic.isPending(key)) this.#deletePending(key);
@@ -249,7 +254,7 @@ export class StateCopy {
     const writes = this.#peers.writes.get(key)?.filter((write) => !written?.included.includes(write)) ?? [];
     if (!written && writes.length === 0) return this.#deletePending(key);
 
-    // A live copy knows better what an append or increment starts from.
+    // Prefer the value of a live copy, because an append or increment must start from the current value.
     const live = this.#peers.findLive(key);
     const start = (written ?? find(this.#entries, key))?.value;
     this.#setPending(key, live ? live.read(key).value : writes.reduce(apply, start));
@@ -275,7 +280,7 @@ export class StateCopy {
   #updateEntry(entry) {
     const at = positionOf(this.#entries, entry.key);
     const old = this.#entries[at]?.key === entry.key ? this.#entries[at] : undefined;
-    // After a rejoin, an unchanged value is another object.
+    // Compare the contents, because after a rejoin an unchanged value is another object.
     if ((old?.revision ?? 0) === entry.revision && isSame(old?.value, entry.value)) return;
     this.#entries.splice(at, old ? 1 : 0, ...(entry.value === undefined ? [] : [entry]));
     this.#hasEntriesChanged = true;
@@ -343,7 +348,7 @@ function find(entries, key) {
  */
 const positionOf = (entries, key) => sortedIndex(entries, (entry) => compareCodePoints(entry.key, key));
 
-/** A hook can stay hidden for days while other hooks write new keys. */
+/** Limits the keys in `#written`, because a hook can stay hidden for days while other hooks write new keys. */
 const MAX_WRITTEN_KEYS = 10_000;
 const NO_ENTRIES = copyEntries([]);
 /** @type {StateSnapshot} */

@@ -9,7 +9,8 @@ import { StateCopy, keysOf } from "./state_copy.js";
 /** @import { CommitListener, PendingCommits } from "../common/changes.js" */
 /** @import { Write } from "./writes.js" */
 /**
- * How a copy's feed is notified. It must call `update` soon after `onOutdated`, and publish at once after the others.
+ * How a copy's feed is notified. The feed must call `update` soon after `onOutdated`, and must publish its snapshot at
+ * once after `onUpdate` or `onWrite`.
  * @typedef {{ onOutdated: () => void, onUpdate: () => void, onWrite: () => void }} Listener
  */
 /** @typedef {{ onCommit: (sender: StateCopy, request: Parameters<CommitListener>) => void, onEmpty: () => void }} Owner */
@@ -17,7 +18,7 @@ import { StateCopy, keysOf } from "./state_copy.js";
 export class StateGroup {
   /** @type {Map<string, Write[]>} The unanswered writes by key, oldest first. */
   writes = new Map();
-  /** @type {Set<Write>} Those of them that were shown before they were sent. */
+  /** @type {Set<Write>} The unanswered writes that were shown as pending before they were sent. */
   delayed = new Set();
 
   #owner;
@@ -29,10 +30,10 @@ export class StateGroup {
   #client;
   /** Counts the handles' state events and the client's reconnects. */
   #changes = 0;
-  /** Their number at the end of the last fence. */
+  /** The value of `#changes` when `#fence` last finished waiting for whole commits. */
   #fenced = 0;
   #isFencing = false;
-  /** Resolves when the next fence may start. */
+  /** Resolves when `#fence` may send its next ping. */
   #nextFence = Promise.resolve();
   #reconnects = 0;
   /** @type {ReturnType<typeof setTimeout> | undefined} Set while changes are held back. */
@@ -81,7 +82,7 @@ export class StateGroup {
     state.optimistic.onChange(({ keys, cause }) => {
       if (!isAttached()) return;
       copy.outdate(keys);
-      // `addWrites` shows a write if there are several copies.
+      // With several copies, `addWrites` shows a write in all of them, so this one is only marked as outdated.
       if (cause !== "write" || (commits && this.#copies.size > 1)) return this.#copies.get(copy)?.onOutdated();
       // This runs for each write of a burst, and a lone copy has no other to agree with.
       if (this.#copies.size === 1 && copy.phase === "live") copy.update();
@@ -95,7 +96,7 @@ export class StateGroup {
     copy.pause();
     if (!this.#handles.delete(copy)) return;
     if (this.#handles.size === 0) this.#setClient(undefined);
-    // The others may have waited for it.
+    // The other copies may have been held back until this one agreed with them, so let them update.
     for (const [other, listener] of this.#copies) {
       if (other.source && (other.phase === "waiting" || other.outdated.size > 0)) listener.onOutdated();
     }
@@ -107,7 +108,7 @@ export class StateGroup {
   }
 
   /**
-   * @param {Write[]} writes Those of one commit.
+   * @param {Write[]} writes The writes of one commit.
    * @param {StateCopy} [sender] The copy whose handle sends them.
    */
   addWrites(writes, sender) {
@@ -119,7 +120,7 @@ export class StateGroup {
     }
     if (sender && this.#copies.has(sender) && this.#copies.size === 1) return;
 
-    // A waiting copy reads the live ones.
+    // Update the live copies first, because a waiting copy reads its values from them.
     const copies = [...this.#copies.keys()].filter((copy) => writes.some(({ key }) => copy.follows(key)));
     copies.sort((a, b) => Number(b.phase === "live") - Number(a.phase === "live"));
     for (const copy of copies) for (const write of writes) if (copy.follows(write.key)) copy.showWrite(write);
@@ -136,7 +137,7 @@ export class StateGroup {
   }
 
   /**
-   * @param {Write[]} writes Those of one commit.
+   * @param {Write[]} writes The writes of one commit.
    * @param {"applied" | "failed"} outcome
    */
   endWrites(writes, outcome) {
@@ -149,7 +150,7 @@ export class StateGroup {
 
     for (const [copy, listener] of this.#copies) {
       for (const write of writes) copy.recordOutcome(write, outcome);
-      // A handle reports the end of the commits that it has.
+      // Skip a live copy if the commit has reached the handles, because its own handle reports the commit's end.
       if (copy.phase === "live" && writes[0].commit.request) continue;
       const followed = writes.filter(({ key }) => copy.follows(key));
       for (const write of followed) copy.endWrite(write, outcome);
@@ -159,8 +160,8 @@ export class StateGroup {
   }
 
   /**
-   * Updates all copies that can be, and makes their feeds publish.
-   * @param {StateCopy} [caller] Its feed publishes by itself.
+   * Updates the copies that need not wait for another one, and makes their feeds publish a snapshot.
+   * @param {StateCopy} [caller] The copy whose feed calls this, and publishes its snapshot by itself.
    */
   update(caller, isStalled = false) {
     const ready = this.#findReady(isStalled);
@@ -169,7 +170,8 @@ export class StateGroup {
     const joined = ready.filter((copy) => copy.phase !== "live");
     for (const copy of joined) copy.goLive();
     const changed = [...ready, ...waiting].filter((copy) => copy.update() || joined.includes(copy));
-    // A broken line holds back the confirmed entries for as long as it lasts.
+    // Undo failed writes even in the copies that are held back, because a broken connection holds them back for as long
+    // as it lasts.
     const undone = [...this.#handles.keys()].filter((copy) => copy.rollBack());
     for (const copy of new Set([...changed, ...undone])) if (copy !== caller) this.#copies.get(copy)?.onUpdate();
   }
@@ -205,8 +207,9 @@ export class StateGroup {
   }
 
   /**
-   * Stops waiting for a subscription that has stalled. On a slow or broken line, the rest of the commit is still to come.
-   * @param {number} changes Their number when the timer was set.
+   * Stops waiting for a subscription that has stalled, if a ping succeeds and no event has arrived meanwhile. Otherwise
+   * the connection may only be slow or broken, and the rest of the commit is still to come.
+   * @param {number} changes The value of `#changes` when the timer was set.
    */
   async #checkStall(changes) {
     const timer = this.#timer;
@@ -216,7 +219,10 @@ export class StateGroup {
     this.update(undefined, isCaughtUp && changes === this.#changes);
   }
 
-  /** Waits for the other parts of the commits that have arrived. A server sends no response between those parts. */
+  /**
+   * Waits until each commit that has reached one subscription has reached the others too. A ping shows that, because a
+   * server sends no response between the events of one commit.
+   */
   async #fence() {
     if (this.#isFencing) return;
     this.#isFencing = true;
@@ -226,7 +232,7 @@ export class StateGroup {
       while (!(await this.#ping())) await pause(RESUME_POLL_MS);
       await drain([...this.#handles.values()]);
     } catch {
-      // The timer tries again.
+      // The ping failed. The timer of `#holdBack` tries again.
       return;
     } finally {
       this.#isFencing = false;
@@ -235,7 +241,10 @@ export class StateGroup {
     this.update();
   }
 
-  /** Resolves to whether the response has followed the earlier events of all subscriptions. Each resumes by itself. */
+  /**
+   * Pings the server, and resolves to whether all subscriptions have received the events from before the ping. That is
+   * not certain around a reconnect, because each subscription resumes separately.
+   */
   async #ping() {
     const reconnects = this.#reconnects;
     const isResuming = [...this.#handles.values()].some((handle) => Object(handle)[IS_RESUMING]);
@@ -282,8 +291,8 @@ function haveSameRevisions(copies) {
 }
 
 /**
- * Whether a new handle agrees with another on all common keys. Its snapshot may lack a pending write that has been
- * answered, or include an increment or append that it adds again.
+ * Whether a new handle agrees with another on all common keys. The new handle's snapshot may lack a pending write that
+ * has been answered. It may also include a pending increment or append, which the handle then shows twice.
  * @param {StateCopy} copy
  * @param {StateCopy} other
  */
@@ -298,7 +307,8 @@ function hasCaughtUp(copy, other) {
 }
 
 /**
- * Whether one copy follows the keys of all. Otherwise, agreement does not show that a commit has arrived whole.
+ * Whether one copy follows all keys that the others follow. If none does, equal revisions on the shared keys do not
+ * show that a commit has reached every copy.
  * @param {StateCopy[]} copies
  */
 const hasWitness = (copies) =>
@@ -321,9 +331,9 @@ async function drain(handles) {
 const pause = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
 
 const CONNECTION_EVENTS = /** @type {const} */ (["state", "failover"]);
-/** Several times what an event needs. */
+/** How many microtasks `drain` waits for progress. It is several times what a handle needs to apply an event. */
 const MICROTASKS_PER_EVENT = 64;
-/** Limits the pings of each viewer of a busy room. */
+/** The shortest interval between the pings of `#fence`, which limits the load from each viewer of a busy room. */
 const FENCE_INTERVAL_MS = 50;
 const RESUME_POLL_MS = 100;
 const STALL_MS = 5000;

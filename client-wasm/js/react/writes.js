@@ -32,7 +32,7 @@ export class Writes {
   #groups = new Map();
   /** @type {Map<Commit, Shown>} The commits that are shown as pending. */
   #shown = new Map();
-  /** @type {Set<Commit>} Those that wait for a join, oldest first. */
+  /** @type {Set<Commit>} The commits that wait for a join, oldest first. */
   #waiting = new Set();
   /** @type {Commit | undefined} The commit that a handle is about to report. */
   #starting;
@@ -107,8 +107,9 @@ export class Writes {
   }
 
   /**
-   * A handle must not send another device's commits, whose ephemeral entries would follow the wrong registration. Nor
-   * does a commit overtake a blocked one of its own device.
+   * Whether a commit must wait for an earlier one. It waits for a conflicting commit of another device, which this
+   * handle must not send: its ephemeral entries would belong to the wrong registration. It also waits for a blocked
+   * commit of its own device, to keep their order.
    * @param {Commit} commit
    * @param {unknown} changes
    */
@@ -171,7 +172,7 @@ export class Writes {
     this.#starting = commit;
     commit.start?.(state);
     this.#starting = undefined;
-    // Its arguments are invalid.
+    // The handle reported no request, so the commit's arguments are invalid.
     if (!commit.request) this.#end(commit, "failed");
   }
 
@@ -189,7 +190,8 @@ export class Writes {
 
     const { writes, parts } = this.#shown.get(commit) ?? this.#show(commit, changes, sender);
     for (const group of parts.keys()) group.mirror(request, sender);
-    // A feed that joins later shows the request too, when the caller may have modified its values.
+    // Keep copies of the values. A feed that joins later shows this request too, and by then the caller may have
+    // modified the originals.
     commit.request = [
       changes.map((change, at) =>
         typeof change.set === "object" ? { ...change, set: writes[at]?.change.set } : change,
@@ -230,7 +232,8 @@ export class Writes {
   }
 
   /**
-   * The result stays valid until the writes end, because a group with unanswered writes is not deleted.
+   * Splits writes by the `StateGroup` of their room. The result stays valid until the writes end, because a group with
+   * unanswered writes is not deleted.
    * @param {Write[]} writes
    */
   #byGroup(writes) {
@@ -245,7 +248,10 @@ export class Writes {
   }
 }
 
-/** @param {{ room: unknown, as: unknown }} member Without `as`, the hooks that only read. */
+/**
+ * The key of a room's and member's `StateGroup`. Hooks without `as`, which only read, share one for each room.
+ * @param {{ room: unknown, as: unknown }} member
+ */
 const idOf = ({ room, as }) => JSON.stringify([nameOf(room), as === undefined ? null : nameOf(as)]);
 
 /**

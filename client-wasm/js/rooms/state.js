@@ -121,7 +121,8 @@ export class StateStore {
     }
 
     this.#advance(revision);
-    // After a snapshot, no event of an earlier write follows, and revisions may have restarted.
+    // Stop showing the writes as pending that the state now includes. After a snapshot, that is all confirmed writes:
+    // none of their events will follow, and revisions may have restarted.
     this.#settle(rooms.length > 0 ? Infinity : revision, events);
     return events;
   }

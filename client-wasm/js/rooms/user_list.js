@@ -26,7 +26,8 @@ export class UserList {
   /** Returns a copy, because `apply` needs the names and devices unchanged. Only `meta` is shared between reads. */
   read() {
     const { revision } = this.#watch;
-    // The revision is 0 once the subscription has ended, and ahead while an event is on its way to `apply`.
+    // Copy the users from the module again unless the list is at the watch's revision. That revision is 0 once the
+    // subscription has ended, and ahead of the list while an event is on its way to `apply`.
     if (!this.#users || revision === 0 || revision !== this.#revision) this.#users = this.#copyUsers.call(this.#watch);
     this.#revision = revision;
     return this.#users.map(({ username, addresses }) => ({ username, addresses: addresses.map((it) => ({ ...it })) }));
@@ -40,8 +41,8 @@ export class UserList {
     this.#revision = revision;
 
     const { type, username } = change;
-    // During a replay, the cursor is behind the snapshot, which already reflects the event. The event's own revision
-    // cannot tell, because the differences after a gap have old revisions too.
+    // Skip a replayed event, which the snapshot already reflects. During a replay, the cursor is behind the watch's
+    // revision. The event's own revision is no test, because the events that repair a gap have old revisions too.
     if (!type.startsWith("User") || Number(cursor.split(":").pop()) !== revision) return;
 
     const at = sortedIndex(users, (user) => compareCodePoints(user.username, username));
@@ -54,7 +55,8 @@ export class UserList {
 }
 
 /**
- * The round trip omits absent fields, and copies `meta`, which the event's reader may modify.
+ * Extracts a device's address from an event. Converting it to JSON and back omits absent fields, and copies `meta`,
+ * which the event's reader may modify.
  * @param {Address & Record<string, unknown>} change
  * @returns {Address}
  */

@@ -14,9 +14,9 @@ import { failure } from "../common/arguments.js";
  * @property {string} [body]
  * @property {string} [key] The `Idempotency-Key`.
  * @property {number} [holdMs] How long a healthy server may wait before it responds.
- * @property {string} [doneCode] The error that a repetition of this write gets. After a lost response, it yields an
- *   empty result.
- * @property {boolean} [isRead] It changes nothing, although its method is not `GET`.
+ * @property {string} [doneCode] The error code that a retry gets if this write was already applied. If an earlier
+ *   attempt may have been applied, this error counts as success with an empty result.
+ * @property {boolean} [isRead] Whether the request changes nothing, although its method is not `GET`.
  * @property {boolean} [isStream] The result is `{ lines }`, which yields JSON Lines. Once they begin, nothing is retried.
  * @property {boolean} [isAtMostOnce] No attempt may follow one that a server may have applied.
  */
@@ -63,7 +63,9 @@ export class Attempts {
   }
 
   /**
-   * Starts an attempt, or postpones it. After `outcome_unknown`, a write is queued until a later one succeeds.
+   * Starts an attempt and returns true, or postpones it and returns false. After `outcome_unknown`, the write may still
+   * be in the cluster's queue, and a retry would add to the load. So the retry needs the retry budget, unless a write
+   * that was sent later has succeeded.
    * @param {number} now
    */
   begin(now) {
@@ -104,7 +106,7 @@ export class Attempts {
   }
 
   /**
-   * Takes an attempt that got no response from Rollcall.
+   * Records an attempt that got no response from Rollcall, and chooses the next server.
    * @param {number} now
    * @param {string} why
    * @param {"unsent" | "lost" | "timeout"} kind
@@ -154,11 +156,12 @@ export class Attempts {
       retry_after_ms && { retry_after_ms },
     );
     this.#isQueued = code === "outcome_unknown";
-    // A lost object: nothing was applied, and every server would say the same.
+    // An archived object is lost. Nothing was applied, and every server would return the same error.
     if (reason === "archive_damaged") throw this.#error;
     this.#mayBeApplied ||= (UNCERTAIN_CODES.includes(code) || (retry && reason === "partly_applied")) && this.#isWrite;
     if (this.#mayBeApplied && code === this.#call.doneCode) return {};
-    // All servers share the leader. Calls that were refused together spread out.
+    // All servers pass writes to the same leader, so another server would not help. The random factor spreads the
+    // retries of calls that were refused together.
     if (reason === "write_backlog") this.#wait(now, (retry_after_ms ?? 0) * (1 + Math.random() / 2));
     // Moving to another server would evade the limit.
     else if (code === "rate_limited") this.readyAt = now + Math.max(retry_after_ms ?? 0, SHORTEST_DELAY_MS);
@@ -187,7 +190,8 @@ export class Attempts {
         `${this.#error.message}; ${subject} may have been applied`,
       );
     }
-    // Each attempt is checked against the room's `data_bytes`, which may have been lowered.
+    // The room's `data_bytes` limit may have been lowered between two attempts, so `too_large` does not prove that the
+    // earlier one was refused.
     const isOfRule = refusal.code === "too_large" && /\b(?:set|data)$/.test(refusal.field ?? "");
     return CONTENT_CODES.includes(refusal.code) && !isOfRule
       ? refusal
@@ -195,7 +199,7 @@ export class Attempts {
   }
 
   /**
-   * The retry joins this server's fetch.
+   * Schedules a retry on the same server, which is still fetching from the archive, unless it cannot reach it.
    * @param {number} now
    * @param {string} reason
    * @param {number} afterMs
@@ -208,7 +212,8 @@ export class Attempts {
   }
 
   /**
-   * Delays a retry that the server may hold. One that is unanswered at the deadline would hide the cause.
+   * Delays a retry, or gives up if too little time would remain for it. The server may wait before it responds, and a
+   * retry that is unanswered at the deadline would end the call with `timeout` instead of the server's error.
    * @param {number} now
    * @param {number} afterMs
    */
@@ -218,7 +223,7 @@ export class Attempts {
   }
 
   /**
-   * Takes a response of a proxy or another program.
+   * Handles a response that came from a proxy or another program instead of a Rollcall server.
    * @param {number} now
    * @param {string} server
    * @param {number} status
@@ -259,10 +264,10 @@ function readObject(text) {
 const FIRST_ATTEMPT_MS = 2000;
 /** How long a server waits for its archive even with `Prefer: wait=0`. */
 const SHORTEST_WAIT_MS = 150;
-/** How often in each period of the budget a call that waits for it checks again. */
+/** How many times a call checks the retry budget (`Copies`) in the time that the budget takes to earn one retry. */
 const RECHECKS = 10;
 const SHORTEST_DELAY_MS = 100;
 const LONGEST_DELAY_MS = 5000;
 const UNCERTAIN_CODES = ["outcome_unknown", "internal"];
-/** The refusals that a repetition of an applied request does not get. */
+/** The errors that prove that no attempt was applied, because the retry of an applied request does not get them. */
 const CONTENT_CODES = ["conflict", "invalid_argument", "too_large"];
