@@ -134,7 +134,8 @@ pub(crate) fn parse(
         decided.add_layer(entries, "the file", &mut errors);
     }
 
-    // A pipe can be read only once, and the server reports an unreadable file.
+    // Read only regular files here. A pipe can be read only once, and the server needs its content.
+    // An unreadable file is skipped, because the server reports it.
     for file in table_files.iter().map(Path::new).filter(|file| file.is_file()) {
         text.extend(["\n", &rollcall_io::read_text(file).unwrap_or_default()]);
     }
@@ -302,7 +303,7 @@ impl Setting {
             ("publish", "user") => return None,
             // A variable that is meant for `watch` would silently make an export incomplete.
             ("export", "room" | "nested" | "prefix" | "user" | "backup") => return None,
-            // Only the command line may say what is deleted.
+            // A variable or the configuration file must not decide what is deleted.
             ("erase", "room" | "nested" | "prefix" | "user" | "state" | "yes") => return None,
             ("erase" | "export", "sent-since") => return None,
             // These select a view, and are not worth a variable each.
@@ -390,7 +391,8 @@ impl Setting {
             Kind::Boolean => {
                 vec![boolean(text).map_or_else(|| text.to_owned(), |it| it.to_string())]
             }
-            // The flag would read a plain number as seconds.
+            // The variable's name promises milliseconds, but the flag would read a plain number as
+            // seconds.
             Kind::Milliseconds if self.variable.ends_with("_MS") && text.parse::<f64>().is_ok() => {
                 vec![format!("{text}ms")]
             }
@@ -531,7 +533,8 @@ fn reads_default_file(command: &str) -> bool {
             | "rescue"
             | "resume"
     );
-    // A broken link counts too, so that the server fails instead of starting without its settings.
+    // A broken symbolic link counts as a file, so that the server fails instead of starting without
+    // its settings.
     is_of_server
         && !variables::is_flags_only()
         && Path::new(DEFAULT_FILE).symlink_metadata().is_ok()

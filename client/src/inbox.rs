@@ -5,7 +5,7 @@
 //! slow reader holds up the driver once, for at most [`TURN`].
 //!
 //! The driver can receive 10,000 messages without yielding, and a task that it wakes may have to
-//! wait for its thread. A reader that only counts would be paused after 1,024 of them, and the rest
+//! wait for its thread. Even a fast reader could be paused after 1,024 of them, and the rest
 //! would be discarded. So a reader whose buffer fills up first gets a turn to empty it.
 
 use std::future::poll_fn;
@@ -60,10 +60,12 @@ struct InboxState {
 /// The time that a reader gets to empty its full buffer.
 #[derive(Clone, Copy, Debug)]
 struct Turn {
-    /// The time runs from the event with which the reader fell behind. It is therefore over for a
-    /// slow reader, and the turns of all readers of one burst overlap.
+    /// The end of the wait, counted from the event with which the reader fell behind. A reader that
+    /// has long been behind therefore gets no time, and the waits for all readers of one burst
+    /// overlap.
     ends_at: Instant,
-    /// A backlog that nothing reads gets no time, except while its handle is new.
+    /// Whether the application has started to read. If not, `ends_at` is never extended, so the
+    /// driver waits for the buffer only while the subscription is new.
     has_reader: bool,
     is_due: bool,
 }
@@ -73,7 +75,7 @@ impl Turn {
         Self { ends_at: Instant::now() + TURN, has_reader: false, is_due: false }
     }
 
-    /// Takes an event that is queued behind `unread` others.
+    /// Records that an event was queued behind `unread` others.
     fn handle_push(&mut self, unread: usize) {
         if unread == 0 && self.has_reader {
             self.ends_at = Instant::now() + TURN;
@@ -253,7 +255,7 @@ impl Inbox {
 
 /// The number of unread events beyond which a reader is paused.
 const MAX_UNREAD_EVENTS: usize = 1024;
-/// The longest that the driver waits for a reader, which may run on another thread. It is shorter
-/// than the time after which a response is late. In a browser, yielding is enough, and the socket
-/// would keep delivering meanwhile.
+/// The longest that the driver waits for a reader, which may run on another thread. It is too short
+/// to make a server's response seem late. In a browser it is zero, because yielding is enough, and
+/// the socket would keep delivering during a wait.
 const TURN: Duration = Duration::from_millis(if cfg!(target_family = "wasm") { 0 } else { 200 });

@@ -130,7 +130,7 @@ function checkWasm(versions) {
 const client = minimums("Client");
 const pages = minimums("Console and examples");
 
-// A tool that finds nothing may be misconfigured.
+// Check that the tools reject known incompatibilities, because a misconfigured tool would find nothing.
 for (const code of ["list.toSorted()", "structuredClone(1)", "/(?<=a)b/", "class A { static {} }"]) {
   assert.notDeepEqual(checkScript(code, client), [], code);
 }

@@ -66,7 +66,8 @@ enum Server {
 }
 
 impl Server {
-    /// The published comparison describes the binary of the packages.
+    /// Chooses the server for `compare`. With `--write`, the results are published, so they must
+    /// describe the binary of the packages.
     fn to_compare(args: &[String], named: Option<PathBuf>) -> Self {
         if args.iter().any(|arg| arg == "--write") {
             return Self::Shipped;
@@ -114,7 +115,8 @@ fn compare(workspace: &Workspace, args: Vec<String>) -> Result<ExitCode> {
     program.args(args).status(&workspace.root)
 }
 
-/// Only the crowd's users are optimized, so that the rest shares the build of the tests.
+/// Runs the `crowd` benchmark. Only the program that simulates the users is optimized, so that the
+/// rest shares the build of the tests.
 fn crowd(workspace: &Workspace, args: Vec<String>) -> Result<ExitCode> {
     Task::words(&format!("cargo build {} --bin crowd", dev::WITH_BENCH)).run(&workspace.root)?;
     let program = |path| workspace.target.join(path).display().to_string();

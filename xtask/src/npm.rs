@@ -52,7 +52,7 @@ pub(crate) fn pack(workspace: &Workspace, dir: &Path, mut files: Files) -> Resul
 }
 
 /// Adds the Yjs entries for `require`, with copies of their modules that use the CommonJS build of
-/// Yjs. `client-wasm/commonjs/select.cjs` says why.
+/// Yjs. The reason is in `client-wasm/commonjs/select.cjs`.
 fn add_commonjs(workspace: &Workspace, files: &mut Files) -> Result {
     let mut copies = web::read_all(&workspace.root.join("client-wasm/commonjs"), &COMMONJS)?;
     for (path, content) in files.iter() {

@@ -67,8 +67,9 @@ pub(super) async fn for_each_batch(
     Ok(())
 }
 
-/// After a timeout, a script must know which lines are in doubt, or it would repeat some. The first
-/// line is not named, because it is often the only one.
+/// Adds the batch's line numbers to a failure. After a timeout, a script must know which lines may
+/// have been applied, or it would repeat some. The first line is not named, because it is often the
+/// only one.
 fn naming_lines(mut failure: Failure, first: usize, last: usize) -> Failure {
     let lines = match (first, last) {
         (1, 1) => return failure,
@@ -82,7 +83,8 @@ fn naming_lines(mut failure: Failure, first: usize, last: usize) -> Failure {
     failure
 }
 
-/// Fails at a line that cannot be read. The lines before it are in `batch`.
+/// Adds the input lines that are already waiting to `batch`, until it is full. Fails at a line that
+/// cannot be read, and the lines before it are then in `batch`.
 fn add_waiting(batch: &mut Vec<String>, lines: &mut Lines, limit: usize) -> Result<(), Failure> {
     while batch.len() < limit && batch.iter().map(String::len).sum::<usize>() < FULL_BYTES {
         let Ok(line) = lines.try_recv() else { break };

@@ -102,7 +102,8 @@ impl CheckConfig {
     }
 }
 
-/// An invalid `ROLLCALL_STORE` is skipped, so the settings would pass as those of a server.
+/// The error in `ROLLCALL_STORE`, if any. Resolving the settings skips an invalid value, so without
+/// this check a gateway's settings would pass as those of a server.
 fn store_variable_error() -> Option<InvalidConfig> {
     let url = settings::variables::read().remove("ROLLCALL_STORE").filter(|url| !url.is_empty())?;
     let error = url.to_string_lossy().parse::<Address>().err()?;

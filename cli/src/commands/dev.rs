@@ -82,7 +82,8 @@ pub(crate) fn passed_flags(matches: &ArgMatches, sets_unordered: bool) -> Vec<Os
     let mut keys = settings::keys_of::<CommonArgs>();
     keys.extend(settings::keys_of::<GlobalArgs>().into_iter().filter(|key| key != "config"));
     let mut flags = settings::flags(matches, &keys);
-    // Developers reset their databases daily.
+    // Developers reset their databases often. With this flag, the servers remove the data that a
+    // reset outbox database lacks, without waiting for a confirmation.
     flags.push("--outbox-follow-resets".into());
     if !sets_unordered {
         // The example page for unordered cursors needs this rule.
@@ -93,7 +94,7 @@ pub(crate) fn passed_flags(matches: &ArgMatches, sets_unordered: bool) -> Vec<Os
 
 impl Dev {
     pub(crate) async fn run(self, mut passed: Vec<OsString>) -> Result<(), Failure> {
-        // Listen first, so that a signal leaves no temporary file.
+        // Handle signals before creating temporary files, so that a signal leaves none behind.
         let mut signals = Signals::listen()?;
         let addresses = Addresses::choose(self.listen, self.base_port, self.size, self.tls)?;
         let secret = new_secret()
@@ -153,11 +154,12 @@ impl Dev {
     pub(crate) fn config(&self) -> config::Config {
         let mut config = config::Config::default();
         self.common.clone().apply(&mut config);
-        // Development needs the native API beside Pusher apps, and through a bundler's proxy.
+        // Without `[auth]`, accept all clients. A server would otherwise refuse those that come
+        // through a bundler's proxy, and native clients when it has Pusher apps.
         config.open_to_all = config.auth.is_none();
         if !self.storage.in_memory {
-            // The temporary directory does not exist yet, so the checks get one that contains no
-            // archive either.
+            // The temporary directory does not exist yet. The configuration is validated with the
+            // default data directory in its place, which is assumed to contain no archive either.
             config.data_dir =
                 Some(self.storage.data_dir.clone().unwrap_or_else(|| default_data_dir(config.id)));
         }

@@ -82,7 +82,9 @@ impl Join {
         let sending = send_lines(room.speaker(), &mut lines, has_commands, notice_sender, &tally);
         let closed = output::closed();
         tokio::pin!(sending, closed);
-        // A script's first line may still be unread when the reader exits at the member list.
+        // In a script, a closed standard output ends the command only after the first event. The
+        // next program in the pipe may exit at the member list, before the first input line is
+        // sent.
         let mut stops_when_closed = io::stdin().is_terminal();
         let result = loop {
             let shown = tokio::select! {

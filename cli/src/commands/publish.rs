@@ -142,7 +142,8 @@ impl Publish {
     }
 }
 
-/// The client reports these refusals of a commit only if no earlier attempt can have been applied.
+/// Decides whether the lines of a failed batch may be repeated singly. That is safe after these
+/// three errors, which the client reports only if no earlier attempt can have been applied.
 fn batch_error(error: Error) -> BatchError {
     match error.code {
         Code::Refused(ErrorCode::TooLarge | ErrorCode::InvalidArgument | ErrorCode::Malformed) => {

@@ -192,7 +192,8 @@ impl Servers {
             let _turn = if effect == Effect::Report { None } else { Some(turn.lock().await) };
             match attempt(&operator).await {
                 Ok(result) => Ok((position, operator, result)),
-                // A restarted server has a new operator key.
+                // If the credential of the last request is denied, find it again and retry at once,
+                // because a restarted server has a new operator key.
                 Err(setback) if is_known && setback.cause == Cause::Denied => {
                     Err(Setback { retry_after: Some(Duration::ZERO), ..setback })
                 }
@@ -210,7 +211,8 @@ impl Servers {
                 Ok(success) => break success,
                 Err((position, setback)) => failures.add(position, setback),
             }
-            // Returning drops the visits that wait for their turn, before they send anything.
+            // Returning cancels the attempts that are waiting for this one to end, before they send
+            // their request.
             if failures.is_final(effect) {
                 failures.retry_after = None;
                 return None;
@@ -256,7 +258,8 @@ impl Servers {
             Retry::OnceReached(_) if !self.has_succeeded && best.is_silence() => return false,
             Retry::For(window) | Retry::OnceReached(window) => window,
         };
-        // After a success, a server that is down may be the only one that accepts this command.
+        // After an earlier success, retry even if the other servers refuse for good. The only
+        // server that accepts this command may be down for a moment.
         (self.has_succeeded || best.retry_after.is_some())
             && failures.started.elapsed() + pause < window
     }

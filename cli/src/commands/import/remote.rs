@@ -83,7 +83,8 @@ async fn attempt(
     })
 }
 
-/// Only a response with its last line counts, because a missed message would be stored twice.
+/// Reads the messages that the cluster already has. Fails unless the response reaches its end line,
+/// because the import would store a missed message twice.
 async fn read_existing(mut body: Incoming, limit: Duration) -> Result<Existing, Setback> {
     let mut existing = Existing::default();
     let mut progress = Progress::new();

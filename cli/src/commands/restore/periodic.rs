@@ -59,7 +59,8 @@ impl Choice {
         let Some(time_ms) = self.before else { return Ok(*newest) };
         let chosen = source.before(newest, time_ms).map_err(refused)?;
 
-        // A wrong clock may have dated a backup in the future, and its listed time must choose it.
+        // Refuse a time in the future, unless it is exactly that of a backup. A wrong clock may
+        // have dated the backup, and the time that `--list` prints must still select it.
         let is_listed = chosen.is_some_and(|backup| backup.taken_at_ms() == time_ms);
         if !is_listed && instant(time_ms) > SystemTime::now() + CLOCK_TOLERANCE {
             return Err(Failure::Usage(format!(
@@ -238,8 +239,8 @@ fn describe(candidate: &Candidate, loaded: &Loaded) -> String {
     )
 }
 
-/// A warning for each ancestor that may have gone on after this backup's cluster left it, as
-/// production does beside a clone.
+/// Warns about the writes that this backup lacks from each cluster that its own was restored from.
+/// Such a cluster may have kept running after the restore, as production does beside a clone.
 fn omissions(loaded: &Loaded, candidates: &[Candidate]) -> impl Iterator<Item = String> {
     loaded.ancestors().filter_map(|(folder, restored_ms)| {
         let ancestor = candidates.iter().find(|candidate| candidate.folder() == folder)?;
@@ -266,7 +267,7 @@ fn age(unix_ms: u64) -> String {
     uptime(instant(unix_ms).elapsed().unwrap_or_default())
 }
 
-/// With milliseconds, so that `--before` with this text chooses the same backup.
+/// Formats a time with milliseconds, so that `--before` with this text chooses the same backup.
 fn exact_date(unix_ms: u64) -> String {
     humantime::format_rfc3339_millis(instant(unix_ms)).to_string()
 }

@@ -123,8 +123,8 @@ pub(super) fn refusal(operator: &Operator, status: StatusCode, body: &str) -> Se
     }
 }
 
-/// The field `result` proves success. Parsing alone does not, because a missing list counts as
-/// empty.
+/// Parses a response, which must have the field that `result` names. Parsing alone would accept
+/// another program's JSON, because a missing list counts as empty.
 async fn read<T: Json>(response: Response<Incoming>, result: &str) -> Result<T, Setback> {
     let body = text(response).await?;
     let has_result = Object::read(&body).is_ok_and(|fields| fields.text(result).is_some());

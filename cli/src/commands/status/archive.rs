@@ -67,11 +67,12 @@ pub(super) async fn fetch(args: &ClientArgs, server: &str, status: &Status) -> O
         .await
         .filter(|it| it.in_use || !it.folders.is_empty() || !it.held_rules.is_empty())?;
     let others = status.members.iter().filter(|it| it.node != status.node).map(async |member| {
-        // A token that was sent with TLS must not follow a member's URL without it.
+        // If the token was sent over TLS, do not send it to a member whose URL has no TLS.
         let is_safe = member.url.starts_with("wss:") || !server.starts_with("wss:");
         let is_up = member.state == MemberState::Up;
         let report = if is_up && is_safe { ask(args, &member.url).await } else { None };
-        // Members can share the URL of a load balancer.
+        // Ignore a report from another server, because members can share the URL of a load
+        // balancer.
         access(member.node.0, report.as_ref().filter(|it| it.node == member.node.0))
     });
     let mut servers = join_all(others).await;

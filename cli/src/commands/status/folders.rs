@@ -65,7 +65,8 @@ impl OtherFolder {
 struct OldFolder {
     folder: String,
     objects: u64,
-    /// The age of the folder's newest canary. `None` if the server could not list them.
+    /// The age of the folder's newest canary, a small object that a running cluster writes
+    /// regularly. `None` if the server could not list the canaries.
     idle_ms: Option<u64>,
     /// The date of the backup whose restore left the folder behind.
     backup_at_ms: Option<u64>,
@@ -78,8 +79,9 @@ struct OldFolder {
 }
 
 impl OldFolder {
-    /// A cluster that was restored from a backup does not need the original's folder, but the
-    /// original does.
+    /// Decides whether the folder can be deleted. It must also have been idle for a day: a cluster
+    /// that was restored from a backup does not need the original's folder, but the original may
+    /// still be running.
     fn assessed(self) -> Self {
         Self {
             deletable: self.objects == 0
