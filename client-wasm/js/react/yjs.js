@@ -7,7 +7,7 @@ import * as Y from "yjs";
 import { describe, invalid, readOptions } from "../common/arguments.js";
 import { CAN_HIDE, toKey, useConnection } from "./context.js";
 import { hasValues } from "./snapshot.js";
-import { Claim } from "./yjs_claim.js";
+import { DocOwnership } from "./yjs_ownership.js";
 
 /** @import { CommitError, Rollcall, Room } from "rollcall-client" */
 /** @import { OfflineYjsOptions, OfflineYjsState, YjsHookOptions } from "rollcall-client/react-yjs" */
@@ -84,8 +84,8 @@ class DocumentStore {
   #options;
   /** Returns the document for the time before the room is joined. */
   #earlyDoc;
-  /** @type {Claim | undefined} Only the application's own document has one. */
-  #claim;
+  /** @type {DocOwnership | undefined} Only the application's own document has one. */
+  #ownership;
   /** @type {Failure | undefined} Why that document is not used. */
   #refusal;
   /** @type {Y.Doc | null} */
@@ -122,8 +122,8 @@ class DocumentStore {
     this.#source = source;
     this.#options = options;
     const own = source && early instanceof Y.Doc ? early : null;
-    this.#claim = own ? Claim.of(own) : undefined;
-    this.#refusal = this.#claim?.check(source?.room);
+    this.#ownership = own ? DocOwnership.of(own) : undefined;
+    this.#refusal = this.#ownership?.check(source?.room);
     this.#earlyDoc = () => own ?? (source && early ? new Y.Doc({ gc: !options.keepVersions }) : null);
     this.#doc = this.#earlyDoc();
     const retry = () => (this.#feed ? this.#feed.retry() : void (this.isMounted && this.#open()));
@@ -160,7 +160,7 @@ class DocumentStore {
   /** @param {() => void} render Renders the hook, also while it is hidden. */
   hold(render) {
     // The application keeps its own document.
-    if (!this.#source || this.#claim) return undefined;
+    if (!this.#source || this.#ownership) return undefined;
     this.#isHeld = true;
     const release = this.#connection.hold([toKey(this.#source)], (cause) => {
       if (!this.#isKept) return;
@@ -191,7 +191,7 @@ class DocumentStore {
     this.#discard();
     this.#unsubscribe();
     this.#feed = undefined;
-    if (this.#claim?.holder === this) this.#claim.holder = undefined;
+    if (this.#ownership?.holder === this) this.#ownership.holder = undefined;
     this.#update();
   }
 
@@ -211,7 +211,7 @@ class DocumentStore {
   #open() {
     const source = this.#source;
     if (!source || this.#releases.length > 0) return;
-    this.#refusal = this.#claim?.take(this, source.room);
+    this.#refusal = this.#ownership?.take(this, source.room);
     if (this.#refusal) return this.#update();
     this.#feed = this.#connection.feed(toKey(source), source);
     this.#releases = [
@@ -241,7 +241,7 @@ class DocumentStore {
     }
     if (this.isMounted) return;
     if (this.#isHeld && this.#provider && hasValues(this.#feed?.snapshot)) return this.#pause();
-    if (this.#hasEarlyEdits && !this.#provider && !this.#claim && !this.#options.readOnly) {
+    if (this.#hasEarlyEdits && !this.#provider && !this.#ownership && !this.#options.readOnly) {
       console.warn(
         "rollcall: useYjs() was unmounted before it had joined the room; its edits are lost unless a local provider such as y-indexeddb has them",
       );
@@ -264,7 +264,7 @@ class DocumentStore {
     const { client } = this.#connection;
     const isOpen = this.#releases.length > 0;
     if (isOpen && client && !this.#client) {
-      this.#claim?.follow(client, false);
+      this.#ownership?.follow(client, false);
       (this.#client = client).on("userchanged", this.#onUserChanged);
     }
     if (isOpen && feed?.handle && feed.handle !== this.#handle && !this.#refusal) this.#attach(feed.handle);
@@ -296,8 +296,8 @@ class DocumentStore {
    * @param {Room} handle
    */
   #attach(handle) {
-    if (this.#client) this.#claim?.follow(this.#client, true);
-    this.#refusal = this.#claim?.check(this.#source?.room);
+    if (this.#client) this.#ownership?.follow(this.#client, true);
+    this.#refusal = this.#ownership?.check(this.#source?.room);
     if (this.#refusal) return;
     const doc = (this.#doc ??= new Y.Doc());
     doc.off("update", this.#onEarlyUpdate);
@@ -320,7 +320,7 @@ class DocumentStore {
 
   #discardAndWait() {
     this.#discard();
-    this.#refusal = this.#claim?.check(this.#source?.room);
+    this.#refusal = this.#ownership?.check(this.#source?.room);
     this.#doc?.on("update", this.#onEarlyUpdate);
     this.#update();
   }
@@ -330,7 +330,7 @@ class DocumentStore {
       console.warn("rollcall: useYjs() could not rejoin its room as the same user; its unsaved edits are lost");
     }
     this.#doc?.off("update", this.#onEarlyUpdate);
-    if (this.#claim) this.#provider?.destroy();
+    if (this.#ownership) this.#provider?.destroy();
     else this.#doc?.destroy();
     this.#doc = this.#earlyDoc();
     this.#handle = undefined;

@@ -6,7 +6,8 @@ import { failure, invalid } from "../common/arguments.js";
 /** @import { Doc } from "yjs" */
 /** @typedef {{ isOver: boolean }} Login The time between two `userchanged` events of a client. */
 
-export class Claim {
+/** Records the room and the user that a document belongs to, and the hook that has it open. */
+export class DocOwnership {
   /** @type {{ isMounted: boolean, close(): void } | undefined} The hook that has the document open. */
   holder;
 
@@ -20,9 +21,9 @@ export class Claim {
 
   /** @param {Doc} doc */
   static of(doc) {
-    const claim = CLAIMS.get(doc) ?? new Claim(doc);
-    CLAIMS.set(doc, claim);
-    return claim;
+    const ownership = OWNERSHIPS.get(doc) ?? new DocOwnership(doc);
+    OWNERSHIPS.set(doc, ownership);
+    return ownership;
   }
 
   /** @param {Doc} doc */
@@ -49,7 +50,7 @@ export class Claim {
 
   /**
    * Takes the document over from an unmounted hook that is still saving it. Returns why that is not possible, if so.
-   * @param {NonNullable<Claim["holder"]>} holder
+   * @param {NonNullable<DocOwnership["holder"]>} holder
    * @param {unknown} room
    */
   take(holder, room) {
@@ -96,7 +97,7 @@ function loginOf(client) {
   return login;
 }
 
-/** @type {WeakMap<Doc, Claim>} */
-const CLAIMS = new WeakMap();
+/** @type {WeakMap<Doc, DocOwnership>} */
+const OWNERSHIPS = new WeakMap();
 /** @type {WeakMap<Rollcall, Login>} */
 const LOGINS = new WeakMap();
