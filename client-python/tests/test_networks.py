@@ -45,7 +45,7 @@ class NetworkTest(unittest.TestCase):
         self.assertTrue(play.asked(standby, "ConnectUser"))
         self.assertEqual(play.events[-1], Failover("ws://1", "ws://1", "the server is shutting down"))
 
-    def test_failing_scouts_back_off(self) -> None:
+    def test_failing_discovery_attempts_back_off(self) -> None:
         play = Play()
         welcome_through_balancer(play, 2)
         play.wait(600)

@@ -22,7 +22,7 @@ NO_QUORUM_PENALTY_S = 5.0
 
 
 class Concern(IntEnum):
-    """How urgent a connection's unanswered pings are, which decides how soon a late one counts as a stall."""
+    """The urgency of a connection's unanswered pings, which decides how soon a late one counts as a stall."""
 
     NONE = auto()  # The pings only keep the connection alive and measure it, and never count as late.
     ROUTINE = auto()  # The pings test whether the connection works.
@@ -152,10 +152,10 @@ class Path:
             self.probes.pop()
         self.probes.append(Probe(number, now, self.download.received_bytes))
 
-    def raise_concern(self, now: float, concern: Concern) -> None:
-        """Starts the timers of the unanswered probes."""
-        if self.probes and concern > Concern.NONE:
-            self.concern = max(self.concern, concern)
+    def raise_urgency(self, now: float, urgency: Concern) -> None:
+        """Raises the urgency of the unanswered probes to at least `urgency`, which starts their timers."""
+        if self.probes and urgency > Concern.NONE:
+            self.concern = max(self.concern, urgency)
             self._tested_at = min(self._tested_at, now)
 
     def handle_pong(self, now: float, number: int) -> Probe | None:

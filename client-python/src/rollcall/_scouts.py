@@ -1,7 +1,7 @@
 """When to make a discovery attempt (a *scout*): an extra connection through a URL that may be a load balancer.
 
-A URL is not a server: another connection through the same URL can reach another node. Scouts keep a standby
-connection open, so that losing a server costs neither a call nor the session.
+Behind a load balancer, each connection through the same URL can reach a different server. Discovery attempts use that
+to find a standby server, or a replacement for a lost one, so that calls and the session survive the loss of a server.
 """
 
 from __future__ import annotations
@@ -12,6 +12,7 @@ from random import Random
 from ._servers import LONGEST_DELAY_S, SHORTEST_DELAY_S
 
 HEALTHY_WANTED = 2
+"""The number of healthy connections at which discovery attempts stop: the primary and one standby."""
 INTERVAL_S = 1.0
 QUICK_ATTEMPTS = 3
 """The number of discovery attempts after which the interval between them starts to double."""
@@ -23,6 +24,7 @@ class Scouts:
 
     def __init__(self, random: Random) -> None:
         self.due = inf
+        """The time of the next discovery attempt, or infinity if none is needed."""
         self.attempts = 0
         self._random = random
         self._healthy = 0
@@ -37,10 +39,12 @@ class Scouts:
             self.hurry(now + (SHORTEST_DELAY_S if has_lost and not healthy else INTERVAL_S))
 
     def handle_attempt(self, now: float) -> None:
+        """Counts an attempt, and schedules the next one with exponential backoff and jitter."""
         self.attempts += 1
         interval_s = INTERVAL_S * 2 ** min(max(self.attempts - QUICK_ATTEMPTS, 0), 10)
         longest_s = LONGEST_INTERVAL_S if self._healthy else LONGEST_DELAY_S
         self.due = now + min(interval_s, longest_s) * self._random.uniform(0.75, 1.0)
 
     def hurry(self, at: float) -> None:
+        """Schedules the next attempt for `at`, unless it is already due earlier."""
         self.due = min(self.due, at)
