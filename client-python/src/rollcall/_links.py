@@ -202,7 +202,7 @@ class Links:
             server = self._next_server()
             # Gateways, and private addresses that hang, would otherwise never leave a place to the scouts.
             goes_first = server is not None and (server.is_known or self._last_was_known) and not self._servers.gateways
-            if server is None or now < self._due(server) or (self._next_scout() <= now and not goes_first):
+            if server is None or now < self._due(server) or (self._next_scout(now) <= now and not goes_first):
                 server = self._take_scout(now)
             if server is not None:
                 opened.append(self._open(server, now))
@@ -288,9 +288,9 @@ class Links:
         wanted = sorted(self._servers.wanted(self._connected()), key=self._due)
         return next((server for server in wanted if self._opening.has_place(server)), None)
 
-    def _next_scout(self) -> float:
+    def _next_scout(self, now: float) -> float:
         due = self._scouts.due
-        if self.ready() and not self._servers.gateways:
+        if not self._servers.gateways and any(link.serves_well(now) for link in self.ready()):
             due = max(due, self._opening.standbys_at + ADVERTISED_FIRST_S)
         return due if due < inf and self._opening.has_place(None) else inf
 
@@ -298,7 +298,7 @@ class Links:
         if self._holds_gateway():
             return inf
         server = self._next_server()
-        due = min(inf if server is None else self._due(server), self._next_scout())
+        due = min(inf if server is None else self._due(server), self._next_scout(now))
         if due == inf:
             return inf
         if not self.ready() or self._servers.gateways:

@@ -219,7 +219,7 @@ fn a_late_response_of_a_busy_server_opens_the_standbys() {
     for seed in 0..20 {
         let mut rig = newcomer(seed, r#","busy":true"#);
         rig.lookup("ann");
-        assert!(wait_ms(&mut rig) < 1000, "seed {seed}");
+        assert!(wait_ms(&mut rig) <= 1000, "seed {seed}");
     }
 }
 

@@ -69,11 +69,13 @@ impl Client for Rollcall {
                 session.call(now, request(RequestKind::SendMessage, &message(context, payload)));
             }
             Input::Opened(link) => session.handle_opened(now, LinkId(link)),
+            Input::Message(link, text) if kind(text) == b"Welcome" => {
+                session.handle_text(now, LinkId(link), &adapt_welcome(context, text));
+                self.handle_welcome(context, text);
+            }
             Input::Message(link, text) => {
                 session.handle_text(now, LinkId(link), &String::from_utf8_lossy(text));
-                if kind(text) == b"Welcome" {
-                    self.handle_welcome(context, text);
-                } else if kind(text) == b"Subscribed" && std::mem::take(&mut self.is_returning) {
+                if kind(text) == b"Subscribed" && std::mem::take(&mut self.is_returning) {
                     context.push(Action::Joined);
                 }
             }
@@ -291,6 +293,17 @@ impl Bypass {
 
 fn registration(context: &Context) -> String {
     format!(r#"{{"username":"{}/{}"}}"#, context.room(), context.name())
+}
+
+/// Removes the hint that delays standby connections, unless connecting is what the workload
+/// measures. The setup of the others waits for every standby, and would take minutes.
+fn adapt_welcome(context: &Context, welcome: &[u8]) -> String {
+    let text = String::from_utf8_lossy(welcome);
+    if context.plan.workload == Workload::Connect {
+        text.into_owned()
+    } else {
+        text.replace(r#","busy":true"#, "")
+    }
 }
 
 /// Builds the payload of the subscription request that the client libraries send when joining a
