@@ -258,8 +258,8 @@ impl Servers {
             Retry::OnceReached(_) if !self.has_succeeded && best.is_silence() => return false,
             Retry::For(window) | Retry::OnceReached(window) => window,
         };
-        // After an earlier success, retry even if the other servers refuse for good. The only
-        // server that accepts this command may be down for a moment.
+        // After an earlier success, retry even if the best failure is not temporary, such as a
+        // denied credential. The only server that accepts this command may be down for a moment.
         (self.has_succeeded || best.retry_after.is_some())
             && failures.started.elapsed() + pause < window
     }

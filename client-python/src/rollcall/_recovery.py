@@ -195,7 +195,8 @@ class Recovery:
         """Records a successful response.
 
         If the request was first sent on another connection, that connection has been overtaken. It is marked as failed
-        when that happens twice in a row.
+        if it was already overtaken when this request was sent. Otherwise `Timer.OVERTAKEN` fails it, unless it responds
+        first.
         """
         link.path.refused_at = -inf
         first = self._links[request.awaited_on[0]] if request.awaited_on else link

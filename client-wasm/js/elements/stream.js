@@ -28,7 +28,8 @@ class Stream {
   #channel;
   #room;
   /**
-   * The handle whose messages are applied to the page. A handle from before the last rendering only sets `#hasChanged`.
+   * The handle whose messages are applied to the page. Messages of a handle from before the last rendering only
+   * set `#hasChanged`.
    * @type {Handle | undefined}
    */
   #source;

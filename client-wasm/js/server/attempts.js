@@ -269,5 +269,8 @@ const RECHECKS = 10;
 const SHORTEST_DELAY_MS = 100;
 const LONGEST_DELAY_MS = 5000;
 const UNCERTAIN_CODES = ["outcome_unknown", "internal"];
-/** The errors that prove that no attempt was applied, because the retry of an applied request does not get them. */
+/**
+ * The errors that prove that no attempt was applied, because the retry of an applied request does not get them. The
+ * exception is a `too_large` that the room's `data_bytes` limit may have caused.
+ */
 const CONTENT_CODES = ["conflict", "invalid_argument", "too_large"];
