@@ -22,10 +22,10 @@ pub const META_DEPTH: usize = 32;
 /// The default of the server setting `data_bytes`: the maximum size of a message's `data` as
 /// compact JSON, in bytes.
 pub const DATA_BYTES: usize = 16 * 1024;
-/// Maximum size of a one-shot `POST`, in bytes. Browsers allow no more for requests that outlive
-/// their page.
+/// Maximum size of the single `POST` in which a closing page sends its last requests, in bytes.
+/// Browsers allow no more for requests that outlive their page.
 pub const ONE_SHOT_BYTES: usize = 64 * 1024;
-/// Maximum writes in a one-shot `POST`.
+/// Maximum writes in the single `POST` in which a closing page sends its last requests.
 pub const ONE_SHOT_WRITES: usize = 512;
 /// The default of the server setting `session_messages_s`, which `Welcome` omits.
 pub const SESSION_MESSAGES_S: u64 = 50;
@@ -46,9 +46,10 @@ pub const REACTION_JSON_BYTES: usize = 96 * 1024;
 pub const REACTION_SUMMARY_NAMES: usize = 3;
 /// Maximum reactions of one name to one message.
 pub const REACTIONS_PER_NAME: usize = 8;
-/// The highest `max` of a request that counts messages.
+/// The highest `max` of a request that counts each room's messages. `max` is the number of messages
+/// at which counting stops.
 pub const MAX_COUNT: u32 = 100;
-/// The cap on the counts of a request without `max`.
+/// The number of messages at which counting stops in each room, if the request has no `max`.
 pub const DEFAULT_MAX_COUNT: u32 = 99;
 /// Maximum messages in one published batch.
 pub const BATCH_MESSAGES: usize = 100;
@@ -66,7 +67,8 @@ pub const COMMIT_CHANGES: usize = 1000;
 pub const COMMIT_INCREMENTS: usize = 100;
 /// The largest magnitude of an increment and of its result: 2^53−1, as for [`REQUEST_ID`].
 pub const SAFE_INTEGER: u64 = (1 << 53) - 1;
-/// Maximum ephemeral state entries of one session.
+/// Maximum state entries that one session has set as `ephemeral`, so that they are deleted when the
+/// session ends.
 pub const EPHEMERAL_ENTRIES: usize = 1000;
 /// Maximum items in a page of messages, rooms or members.
 pub const PAGE_ITEMS: u32 = 1000;

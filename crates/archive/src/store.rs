@@ -157,8 +157,9 @@ impl Store {
         })
     }
 
-    /// All objects below a folder, in any order. The stream ends after an error. In a directory,
-    /// this first removes abandoned uploads from the folder.
+    /// Lists all objects whose names start with `folder` and a slash, in any order. The stream ends
+    /// after an error. If the store is a local directory, this first removes the files that
+    /// abandoned uploads have left there.
     #[must_use]
     pub fn list(&self, folder: &str) -> BoxStream<'static, Result<Listed, Error>> {
         let (store, folder) = (self.clone(), folder.to_owned());
@@ -192,7 +193,7 @@ impl Store {
         start.try_flatten_stream().boxed()
     }
 
-    /// The objects directly in a folder, without those in its subfolders, in any order.
+    /// Lists the objects named `folder/NAME`, where `NAME` has no further slash, in any order.
     ///
     /// # Errors
     /// [`Error::Unreachable`].
@@ -204,7 +205,8 @@ impl Store {
         Ok(self.listed(self.request(list).await)?.into_iter().map(Listed::from).collect())
     }
 
-    /// The names of the top-level folders, sorted.
+    /// The distinct first segments of the object names that contain a slash, sorted. These are the
+    /// store's top-level folders.
     ///
     /// # Errors
     /// [`Error::Unreachable`].

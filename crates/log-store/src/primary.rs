@@ -59,7 +59,8 @@ impl Primary {
     /// of the last statement that has a result.
     ///
     /// # Errors
-    /// The host and the cause. The transaction may have committed.
+    /// The error's text names the host and the cause. The transaction may have committed despite
+    /// the error.
     pub async fn query(&mut self, sql: &str, limit: Duration) -> Result<Vec<Row>, String> {
         let (client, driver) = match self.open.take() {
             Some(open) => open,

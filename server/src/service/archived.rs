@@ -42,7 +42,8 @@ impl Waiter {
         Self { party: None, payer: Payer::default(), started, deadline }
     }
 
-    /// Charges loads to `payer` instead of the connection as a whole.
+    /// Charges the archived data that this request loads to the rate limits of `payer`, instead of
+    /// those of the connection as a whole.
     pub(super) fn paid_by(self, payer: Payer) -> Self {
         Self { payer, ..self }
     }
@@ -253,7 +254,8 @@ pub(super) fn not_yet() -> Error {
     pending("the archive's storage has not delivered the room yet")
 }
 
-/// The error for a write whose objects were not loaded in time.
+/// The error for a write that timed out while the archived data that it needs was being loaded into
+/// memory.
 fn not_loaded(service: &Service, needed: &[Archived]) -> Error {
     let state = service.backend.state();
     let Some(archived) = needed.iter().find(|it| state.database.blocks_load(it)) else {

@@ -77,8 +77,8 @@ pub(crate) struct Hub {
     /// Subscriptions whose history replay continues once the shard has applied its next batch of
     /// changes.
     parked: RefCell<Vec<(Rc<Link>, SubscriptionId)>>,
-    /// Requested subscriptions whose read point this shard has not applied yet, or whose archived
-    /// data is being fetched.
+    /// Requested subscriptions that cannot start yet. Either this shard has not applied the
+    /// revision that their snapshot must include, or their archived data is being fetched.
     waiting: RefCell<Vec<Waiting>>,
     /// Callbacks of protocol adapters, each waiting until this shard has applied a given revision.
     deferred: RefCell<Vec<Deferred>>,

@@ -32,7 +32,8 @@ pub(crate) struct Links {
     /// The long-lived connections whose tokens can be revoked.
     by_subject: RefCell<BTreeSet<(Subject, LinkId)>>,
     pub(crate) hellos: Rc<Hellos>,
-    /// The allowance of [`QUIET_ARRIVALS`].
+    /// Measures the rate of new connections against [`QUIET_ARRIVALS`]. Above that rate, `Welcome`
+    /// asks clients to delay their standby connections.
     arrivals: RefCell<Account>,
     /// Whether the gateway has reported an outage that has not ended.
     pub(super) is_in_outage: Cell<bool>,
@@ -57,10 +58,11 @@ impl Links {
         }
     }
 
-    /// Counts a connection's first `Welcome`, and returns whether many clients are connecting.
+    /// Counts a connection's first `Welcome`, and returns whether many clients are connecting. The
+    /// `Welcome` then asks the client to delay its standby connections.
     ///
     /// If 5,000 clients of three servers each opened their two standby connections at once, the
-    /// last would wait for 15,000 handshakes instead of 5,000.
+    /// last client's first connection would wait for 15,000 handshakes instead of 5,000.
     pub(super) fn count_arrival(&self, now: Instant) -> bool {
         self.arrivals.borrow_mut().take(QUIET_ARRIVALS, 1, clock::from_timer(now)).is_err()
     }

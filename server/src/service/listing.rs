@@ -29,7 +29,8 @@ pub(crate) struct Listing {
     pub(crate) subscription: Option<SubscriptionId>,
     /// How the messages' reactions are sent, if at all.
     pub(crate) reactions: Option<ReactionView>,
-    /// What a subscription with `inbox` needs to find the deletions that it has missed.
+    /// The data from which a subscriber to direct messages (`inbox`) learns which of them were
+    /// deleted while it was disconnected.
     pub(crate) direct: Option<DirectDeletions>,
     /// The size of the state entries that follow the list, if the subscription has `state`.
     state_bytes: Option<usize>,

@@ -103,8 +103,9 @@ impl Service {
         Ok(Some(grant))
     }
 
-    /// The time until the subject's revocation cutoff, if that is still ahead. Tokens that are
-    /// issued before the cutoff are revoked too.
+    /// The time until the subject's latest revocation stops covering newly issued tokens, if it
+    /// still does. A revocation refuses all tokens issued before its cutoff time, which can be
+    /// slightly in the future.
     pub(crate) fn cutoff_in_ms(&self, subject: Option<&Subject>) -> Option<u64> {
         let cutoff_s = self.backend.state().database.revocations().issued_before(subject?)?;
         let wait_ms = (cutoff_s * 1000).checked_sub(clock::unix_millis())?;

@@ -86,9 +86,12 @@ fn confirm(survey: &Survey<StoreReport>, own_silence: Duration) -> Result<(), St
 }
 
 const SURVEY_INTERVAL: Duration = Duration::from_secs(1);
-/// How long a gateway may take to respond to the survey. It is short enough that, even with one
-/// frozen gateway, the first confirmation arrives before `cutoff` closes the connections. A
-/// confirmation is valid for `cutoff` too, so it outlasts one failed survey.
+/// How long another gateway may take to report whether it reaches the log store.
+///
+/// A gateway that has lost the store closes its connections after the time `cutoff`, unless the
+/// others confirm that they have lost it too. This deadline is short enough for the first
+/// confirmation to arrive in time, even with one frozen gateway. A confirmation is valid for
+/// `cutoff` too, so it outlasts one failed round of queries.
 const DEADLINE: Duration = Duration::from_secs(2);
 /// How much the gateways' times since the store's last response may differ, if the store has failed
 /// for all of them at once.

@@ -113,7 +113,8 @@ impl Reads {
         Self { service, shard, waiting: RefCell::default(), ready: RefCell::default() }
     }
 
-    /// Schedules a read at once under a lease, and otherwise once it has a read point.
+    /// Schedules a read at once if this server holds a read lease. Otherwise the read first waits
+    /// for a read point, a revision that includes every acknowledged write.
     pub(super) fn start(&self, read: Read, batcher: &Batcher, hub: &Rc<Hub>) {
         if let Some(state) = self.service.readable() {
             return read.schedule(&state.database, hub);
@@ -189,7 +190,8 @@ impl Reads {
         !self.ready.borrow().is_empty()
     }
 
-    /// Serves ready reads up to [`ITEMS_PER_TURN`].
+    /// Serves the reads that are ready, until their total size reaches [`ITEMS_PER_TURN`] username
+    /// lookups.
     pub(super) fn answer_some(&self, hub: &Rc<Hub>) {
         let mut items = 0;
         while items < ITEMS_PER_TURN {

@@ -137,7 +137,8 @@ impl Sessions<'_> {
         self.batcher.submit(ClientInput::Open { link: link.id(), request: ticket.id });
     }
 
-    /// Admits a connection that may open a session, unless the memory guard refuses new users.
+    /// Checks that the connection may open a session. It fails if the server is too short of memory
+    /// to accept new users.
     pub(super) fn admit(&self, link: &Link) -> Result<(), Error> {
         if self.lacks_memory(link) {
             return Err(self.service.refuse_user());

@@ -50,8 +50,9 @@ pub(crate) struct Shard {
     /// Session numbers below this one may date from before a restore from backup. The value is
     /// `u64::MAX` until the first `Hello` that names a session has made the shard look it up.
     former_sessions_below: Cell<u64>,
-    /// Limits how many helper threads verify tokens for this shard. Only the shard that shares the
-    /// node's thread has it, because the others verify tokens themselves.
+    /// Limits how many helper threads verify tokens for this shard. Only the shard whose thread
+    /// also runs replication has it, because verifying there would delay replication. The other
+    /// shards verify tokens on their own thread.
     verifiers: Option<Semaphore>,
     /// A reference to this shard for the tasks that it spawns.
     this: Weak<Self>,

@@ -131,8 +131,9 @@ async fn serve_admitted(waited: Waited, mut permit: Option<ConnectionPermit>, ho
     let Some((mut stream, channel)) = entered else { return };
     stream.limit_unsent(Some(UNSENT_BYTES));
 
-    // Clients decide how many connections a server forwards over. They must not use up those for
-    // replication.
+    // A connection from another server does not count against its address's connection limits. The
+    // number of connections that a server opens to forward requests depends on its clients, who
+    // could otherwise use up the limit and so block the connections for replication.
     if let Some(permit) = permit.take_if(|_| channel == Channel::Peer) {
         permit.refund();
     }
@@ -145,7 +146,8 @@ async fn serve_admitted(waited: Waited, mut permit: Option<ConnectionPermit>, ho
         .await;
 }
 
-/// Continues to serve a publisher's connection on the first shard.
+/// Continues to serve an HTTP connection that has moved to the first shard, because it publishes
+/// repeatedly. That shard's thread also runs replication.
 pub(crate) async fn resume(http: Box<Http>, _place: OwnedSemaphorePermit, host: Rc<Host>) {
     let Ok(stream) = http.stream.attach() else { return };
     serve_requests(Http { stream, ..*http }, &host, None).await;
@@ -294,7 +296,8 @@ async fn drive<S: Future<Output = hyper::Result<()>> + Unpin>(
                 continue;
             }
             () = &mut evicted, if !is_closing => {}
-            // hyper would keep an evicted connection until its request is complete.
+            // A connection that must give up its slot to another gets only a short time to finish
+            // sending its request. hyper alone would keep it open until the request is complete.
             () = sleep_until(grace_ends), if is_closing && progress.is_receiving() => {
                 if progress.is_receiving() {
                     return End::TimedOut;
@@ -308,7 +311,8 @@ async fn drive<S: Future<Output = hyper::Result<()>> + Unpin>(
                     deadline.as_mut().reset(Instant::now() + Phase::Response.timeout(tuning));
                     continue;
                 }
-                // A streamed response may be waiting for its next part.
+                // The connection seems idle, but a streamed response may be waiting for its next
+                // part. Allow it the timeout of a response to finish.
                 Phase::Idle if !is_closing => {
                     deadline.as_mut().reset(Instant::now() + Phase::Response.timeout(tuning));
                 }

@@ -48,8 +48,11 @@ enum Need {
 }
 
 impl Discovery {
-    /// When the next attempt is due. If the standby connections are delayed until `standbys_at`,
-    /// the advertised URLs must still go first, or every client would open one socket too many.
+    /// When the next extra connection attempt through a configured URL is due.
+    ///
+    /// An attempt for a standby connection comes a little after `standbys_at`, the time at which
+    /// the client tries the URLs that the servers advertise. Those usually provide the standby, so
+    /// an attempt at the same time would make every client open one socket too many.
     pub(super) fn due(&self, standbys_at: Instant) -> Option<Instant> {
         let (need, at) = self.next?;
         Some(if need == Need::Standby { at.max(standbys_at + MIN_STANDBY_DELAY) } else { at })
@@ -87,10 +90,11 @@ impl Session {
             return None;
         }
         if let Some(gateways) = self.servers.gateways.as_ref().filter(|_| self.servers.len() > 1) {
-            // Among gateways, the configured URLs are retried only after the gateways' own URLs
-            // have had a quick first pass, unless none of those has ever worked. The configured
-            // URLs are still needed then, to reach a load balancer or to reconnect to the gateway
-            // of a silent connection, which the list of unconnected gateways does not offer.
+            // Among gateways, the configured URLs are retried only after the client has quickly
+            // tried the gateways' own URLs, unless none of those has ever worked. The retry has two
+            // purposes. A configured URL may lead to a load balancer. It may also lead back to the
+            // gateway of a silent connection, which the client otherwise skips because it counts as
+            // connected.
             let has_other_url = gateways.has_balancer || self.primary.is_some();
             let is_fallback = has_other_url && !self.attempts.is_first_pass(Topology::Gateways);
             return (is_fallback || !self.servers.reaches_gateways()).then_some(Need::Replacement);

@@ -62,9 +62,9 @@ impl Gateways {
         self.sample.as_ref().is_some_and(|(id, nodes)| *id == link && !nodes.contains(&node))
     }
 
-    /// Schedules attempt number `search` to find a gateway that has its store, or an ordinary move
-    /// if that is 0. All gateways may have lost the store, so the attempts are spread out and
-    /// become rarer.
+    /// Schedules the client's next attempt to move to another gateway. While its gateway has lost
+    /// the log store, `search` numbers these attempts from 1, and otherwise it is 0. All gateways
+    /// may have lost the store, so the attempts are spread out and become rarer.
     fn postpone_move(&mut self, now: Instant, search: u32, random: &mut Random) {
         let longest = match search {
             1..=3 => FIRST_SEARCH * (1 << (search - 1)),

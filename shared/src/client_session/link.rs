@@ -52,7 +52,8 @@ pub(super) struct Ready {
     /// Whether the connection became the primary because the previous one went silent, and has not
     /// started a subscription since. Its first subscription may have many missed events to replay.
     pub(super) is_successor: bool,
-    /// When to repeat a renewal that the server could not process.
+    /// When to send the renewed token again, after the server could not process the `Hello` that
+    /// carried it.
     pub(super) renew_at: Option<Instant>,
     pub(super) token_expires_at: Option<Instant>,
     pub(super) doubt: Option<Doubt>,

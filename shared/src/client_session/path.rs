@@ -47,7 +47,7 @@ pub(super) struct Path {
     /// The longer interval between heartbeats while the connection is a standby.
     pub(super) standby_period: Option<Duration>,
     call_timeout: Duration,
-    /// The unanswered probes, oldest first.
+    /// The `Ping`s (probes) that the server has not answered yet, oldest first.
     probes: VecDeque<Probe>,
     /// When the latest answered probe was sent.
     proven_at: Instant,
@@ -138,7 +138,8 @@ struct Silence {
 /// The timers of a path, in the order in which simultaneous ones expire.
 #[derive(Clone, Copy, Debug)]
 enum Timer {
-    /// Nothing has arrived soon after a wake-up.
+    /// Nothing has arrived by the short deadline that follows a sleep of the device or a change of
+    /// network.
     Wake,
     /// A test of the connection after a change of network is due. It was postponed because data had
     /// just arrived, and nothing has arrived since.
@@ -147,7 +148,7 @@ enum Timer {
     Idle,
     /// Nothing has arrived for one heartbeat.
     Heartbeat,
-    /// The oldest probe is late.
+    /// The response to the oldest unanswered `Ping` is late.
     Probe,
     /// The oldest probe is so late that even a slow line would have delivered its response.
     Stall,
@@ -257,8 +258,8 @@ impl Path {
         self.updated_at = now;
     }
 
-    /// Records a message. Returns whether a download needs a probe, to keep the connection open and
-    /// to measure it.
+    /// Records a received message. Returns whether the client should send a `Ping` during the
+    /// current download, to keep the connection open and to measure the download's speed.
     pub(super) fn handle_message(&mut self, now: Instant, bytes: usize) -> bool {
         self.handle_alive(now);
         let probe = self.probes.front();
@@ -524,8 +525,8 @@ const MAX_WAKES: u32 = 2;
 /// The bounds to which a server's heartbeat interval is clamped.
 const MIN_HEARTBEAT: Duration = Duration::from_millis(50);
 const MAX_HEARTBEAT: Duration = Duration::from_secs(300);
-/// The most requests, and probes, that a path remembers. It exceeds the limits on calls and
-/// subscriptions together.
+/// The most unanswered requests, and the most unanswered `Ping`s, that are tracked for one
+/// connection. It exceeds the limits on calls and subscriptions together.
 const MAX_TRACKED: usize = 4096;
 /// A message of up to this size does not count as a transfer. Even on the slowest supported line,
 /// it takes less than [`MIN_TIMEOUT`].

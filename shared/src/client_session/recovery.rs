@@ -33,7 +33,8 @@ use crate::time::Instant;
 use crate::wire::Request;
 
 impl Session {
-    /// The path of an established connection. Not inlined, to keep the browser client small.
+    /// The health and timing state (`Path`) of an established connection. Not inlined, to keep the
+    /// browser client small.
     #[inline(never)]
     pub(super) fn path(&self, link: LinkId) -> Option<&Path> {
         Some(&self.links.get(&link)?.ready()?.path)
@@ -84,7 +85,7 @@ impl Session {
         }
     }
 
-    /// Sends a probe.
+    /// Sends a `Ping` that tests the connection.
     pub(super) fn ping(&mut self, link: LinkId, urgency: ProbeUrgency) {
         let id = self.next_request_id();
         let now = self.now;
@@ -98,8 +99,8 @@ impl Session {
         self.output(Output::Send { link, text });
     }
 
-    /// Finds out whether a connection has worked since this time. Requests that are late together
-    /// share a probe.
+    /// Sends a `Ping`, if one is needed to find out whether a connection has worked since the time
+    /// `since`. Requests that are late together share one `Ping`.
     pub(super) fn probe(&mut self, link: LinkId, since: Instant, urgency: ProbeUrgency) {
         let now = self.now;
         match self.path_mut(link) {
@@ -328,8 +329,8 @@ impl Session {
             || self.path(link).is_none_or(|path| path.is_proven_since(since))
     }
 
-    /// Whether a working connection owes the response, so that another attempt counts as a
-    /// [copy](super::copies).
+    /// Whether a working connection still owes the response to this request. Sending the request
+    /// again then counts against the [budget for duplicates](super::copies).
     pub(super) fn is_copy(&self, pending: &Pending) -> bool {
         let is_working = |path: &Path| path.is_working(self.now);
         pending.awaited_on.iter().any(|link| self.path(*link).is_some_and(is_working))

@@ -18,7 +18,8 @@ use crate::wire::Member;
 #[derive(Debug)]
 pub(super) struct Servers {
     all: Vec<Server>,
-    /// The number of previously unknown members that servers have listed.
+    /// The number of cluster members that the client has first learned of from the servers' member
+    /// lists.
     learned: u32,
     /// The number of members in the latest list, or 0 if they are gateways among which the client
     /// chooses one.
@@ -430,7 +431,9 @@ impl Servers {
         unwanted
     }
 
-    /// Adds the listed members. A configured URL that a member advertises becomes its entry.
+    /// Adds the cluster members that a server has listed. If a member advertises a URL that the
+    /// application has configured, that URL's entry becomes the member's, instead of a second entry
+    /// being added.
     fn add_members(&mut self, members: &[Member], is_partial: bool, later: Instant) {
         let chooses = self.gateways.is_some();
         for member in members {

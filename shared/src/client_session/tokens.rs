@@ -25,7 +25,8 @@ pub(super) struct Tokens {
     last_call: u64,
     /// The unanswered calls whose token is still wanted, oldest first.
     pub(super) calls: Vec<TokenCall>,
-    /// The calls that have timed out since the last token or wake-up.
+    /// The number of calls of the token callback that have timed out since it last returned a
+    /// token, or since the device last woke up.
     timeouts: u32,
     /// Whether the session keeps retrying while its user is blocked, even if it has never been
     /// connected. Otherwise a block at the first connection ends the session.
@@ -49,7 +50,8 @@ pub(super) struct Tokens {
 pub(super) struct TokenCall {
     id: u64,
     bypasses_cache: bool,
-    /// The rooms that the callback has read.
+    /// The rooms that the token should cover, as the token callback has read them from the session.
+    /// `None` if the callback has not asked for them.
     pub(super) rooms: Option<Table<RoomName, ()>>,
 }
 

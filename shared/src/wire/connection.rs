@@ -70,8 +70,9 @@ objects! {
         /// This server's limit on a session's messages per second. It is absent for the default of
         /// 50.
         pub session_messages_s: Option<u64>,
-        /// The oldest earlier session of this client whose write results the cluster has kept,
-        /// along with those of all later ones. It is absent if there is none.
+        /// The number of the oldest earlier session of this client whose write results the cluster
+        /// still stores for retries. The results of all later sessions are stored too. It is absent
+        /// if the cluster stores none of an earlier session.
         pub results_since: Option<SessionNumber>,
         /// Whether this server accepts a closing page's last requests in one `POST`. It is absent
         /// if the HTTP fallback is off.

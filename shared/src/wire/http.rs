@@ -37,13 +37,16 @@ objects! {
     /// A request to count the stored messages after a revision in several rooms.
     #[non_exhaustive]
     pub struct GetCounts {
-        /// 1 to 256 distinct rooms.
+        /// The rooms whose messages are counted, each with the revision after which to count. There
+        /// must be 1 to 256 distinct rooms.
         pub counts: Vec<CountAfter>,
-        /// The highest count, 1 to 100; defaults to 99.
+        /// The number of messages at which counting stops in each room, 1 to 100; defaults to 99.
         pub max: Option<u32>,
-        /// The reader's name, without a room. Its own recent message counts as a read marker.
+        /// The reader's name, without a room. If the reader sent one of the messages that would be
+        /// counted, only the messages after the newest such one are counted.
         pub by: Option<Username>,
-        /// Whether to also count each room's `listeners`.
+        /// Whether to also report each room's `listeners`, the number of connections that subscribe
+        /// to its messages.
         pub listeners: Option<bool>,
     }
 

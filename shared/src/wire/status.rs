@@ -45,16 +45,19 @@ objects! {
         pub subscriptions: Option<u64>,
         /// The faults of the archive, if there are any.
         pub archive_faults: Option<Vec<ArchiveFault>>,
-        /// The other lasting conditions that refuse the writes of many users, if there are any.
+        /// The lasting conditions that make the server refuse the writes of many users, such as a
+        /// full memory budget or a log store that accepts no writes. Faults of the archive are in
+        /// `archive_faults` instead. Absent if there are none.
         pub write_faults: Option<Vec<StatusWarning>>,
-        /// The problems that refuse no writes, if there are any. All but `store_unavailable` and
-        /// `outbox_unavailable` require the same permission as `version`.
+        /// The problems that need an operator but cause no writes to be refused, if there are any.
+        /// All but `store_unavailable`, `outbox_unavailable` and `rehearsal` require the same
+        /// permission as `version`.
         pub warnings: Option<Vec<StatusWarning>>,
         /// On a gateway, the pending switch to a newer storage format. It requires the same
         /// permission as `version`.
         pub format_switch: Option<FormatSwitch>,
-        /// The time since a periodic backup last had every write, in milliseconds. It requires the
-        /// same permission as `version`.
+        /// The time since the newest periodic backup was last known to contain every write, in
+        /// milliseconds. It requires the same permission as `version`.
         pub backup_age_ms: Option<u64>,
     }
 
@@ -65,12 +68,13 @@ objects! {
         pub from: u32,
         /// The newest format of the responding gateway.
         pub to: u32,
-        /// The running and departed gateways that may not support that format.
+        /// The running and departed gateways that may not support the new format, `to`.
         pub waiting_for: Vec<AwaitedGateway>,
-        /// Whether the responding gateway has yet to read or write the store's record of these
-        /// gateways.
+        /// Whether the responding gateway has yet to read or write the log store's record of the
+        /// gateways that may not support the new format.
         pub waiting_for_store: bool,
-        /// When the wait ends, in Unix milliseconds. Absent while an older gateway is running.
+        /// When the switch stops waiting for departed gateways, in Unix milliseconds. Absent while
+        /// an older gateway is running.
         pub until_ms: Option<u64>,
     }
 
@@ -85,7 +89,8 @@ objects! {
         pub version: Option<String>,
         /// The gateway's advertised URLs, if known.
         pub urls: Option<Vec<String>>,
-        /// When a departed gateway stops counting, in Unix milliseconds.
+        /// When this gateway, if it has departed, stops delaying the switch of the storage format,
+        /// in Unix milliseconds.
         pub until_ms: Option<u64>,
     }
 
@@ -147,7 +152,7 @@ objects! {
 
     /// How long a server waits for its peers, disk and storage. Each time is the mean of the latest
     /// 5 to 10 seconds with measurements, or the age of an operation that is still waiting if that
-    /// is higher. It is absent before the first.
+    /// is higher. A time is absent until it has been measured once.
     #[derive(Default)]
     #[non_exhaustive]
     pub struct Latency {

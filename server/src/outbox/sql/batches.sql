@@ -1,7 +1,7 @@
--- The lowest position in the table commits that may still be undelivered. Scans start there, to
--- skip the delivered rows that VACUUM must keep while a transaction is open. The stored floor is
--- lowered for transactions that have committed since the stored snapshot, because their positions
--- can be below it.
+-- Returns the floor: the lowest position in the table `commits` that may still be undelivered.
+-- Scans start there, to skip the delivered rows that VACUUM must keep while a transaction is open.
+-- The batch row stores an earlier floor and the snapshot in which it was computed. Transactions
+-- that have committed since that snapshot can have lower positions, so they lower the result.
 CREATE OR REPLACE FUNCTION rollcall_outbox.floor(held rollcall_outbox.batch)
 RETURNS bigint LANGUAGE plpgsql STABLE AS $$
 BEGIN
@@ -13,8 +13,9 @@ BEGIN
       WHERE pg_visible_in_snapshot(open, pg_current_snapshot())))));
 END $$;
 
--- Drops the delivered batch, waits for work, and returns whether there is a new batch. It sleeps
--- for 10 ms at most "pauses" times. Waiting within one statement saves a hundred requests a second.
+-- Drops the delivered batch, waits for work, and returns whether there is a new batch. The argument
+-- `pauses` is how many times it may sleep for 10 ms. Waiting within one statement saves the relay a
+-- hundred requests a second.
 CREATE OR REPLACE FUNCTION rollcall_outbox.poll(own_term bigint, own_number bigint, pauses integer)
 RETURNS boolean LANGUAGE plpgsql AS $$
 DECLARE
@@ -31,8 +32,9 @@ BEGIN
     PERFORM WHERE EXISTS (SELECT FROM rollcall_outbox.lanes WHERE retry_at <= started)
       OR EXISTS (SELECT FROM rollcall_outbox.missing WHERE is_due)
       OR pauses > 0 AND EXISTS (SELECT FROM rollcall_outbox.revocations WHERE retry_at <= started);
-    -- An idle poll writes nothing, unless its check took 5 ms. It then stores a newer floor and
-    -- snapshot, which let the next poll skip more deleted rows.
+    -- A poll that finds no work normally writes nothing. But if its check took 5 ms, deleted rows
+    -- are slowing the scan down. It then goes on to store a newer starting position for the scan,
+    -- so that the next poll skips those rows.
     EXIT WHEN FOUND OR clock_timestamp() >= started + interval '5 ms';
 
     IF pauses = 0 THEN
@@ -55,13 +57,15 @@ DECLARE
   page rollcall_outbox.call[];
   repairs rollcall_outbox.call[];
 BEGIN
-  -- This is one statement, and so one snapshot. A refill or a repair thus reads the values as of
-  -- the last call in the batch, and no older value can be delivered after them.
+  -- This is one statement, and so one snapshot. Keys that are sent again from the table `state`
+  -- therefore have their values as of the batch's last call, and no older value can be delivered
+  -- after them.
   WITH bound AS MATERIALIZED (
     SELECT rollcall_outbox.floor(held) AS floor
   ), head AS MATERIALIZED (
-    -- A transaction has one position for each call, and all its calls are listed at the last one.
-    -- Each of its other positions yields one row without a call.
+    -- The table `commits` has one row for each call of a transaction. This query lists all of the
+    -- transaction's calls at the last of those rows. Each earlier row yields one result without a
+    -- call.
     SELECT *, row_number() OVER running AS count, sum(bytes) OVER running AS total
     FROM (
       SELECT c.position, c.at, c.is_split, w.*
@@ -126,8 +130,8 @@ BEGIN
 
   held.parked_at := NULL;
   IF EXISTS (SELECT FROM rollcall_outbox.lanes) THEN
-    -- An empty lane is deleted only one batch after its last call has left, because that call may
-    -- fail and be parked again.
+    -- A lane (a queue of calls that could not be applied yet) is deleted only one batch after its
+    -- last call was taken from it, because that call may fail again and return to the lane.
     DELETE FROM rollcall_outbox.lanes l WHERE retry_at <= clock_timestamp()
       AND (SELECT min(id) FROM rollcall_outbox.parked p WHERE p.target = l.target AND p.scope = l.scope) IS NULL;
 
@@ -141,8 +145,9 @@ BEGIN
     ), true), false)) WITH ORDINALITY;
   END IF;
 
-  -- A key is no longer missing once the batch has a newer call for it. If that call is refused too,
-  -- the key is listed again.
+  -- The table `missing` lists the keys whose value the cluster has refused. Remove a key from it
+  -- once the batch has a newer call for that key. If that call is refused too, the key is listed
+  -- again.
   IF EXISTS (SELECT FROM rollcall_outbox.missing) THEN
     DELETE FROM rollcall_outbox.missing WHERE ctid = ANY (ARRAY(
       SELECT (SELECT ctid FROM rollcall_outbox.missing WHERE room = target AND key = name) FROM unnest(taken)

@@ -87,8 +87,8 @@ BEGIN
     RETURN;
   END IF;
 
-  -- A published message has the sender ROOM/server, and a name has at most 128 bytes. That leaves
-  -- 121 for the room, except in the rooms of Pusher apps.
+  -- A published message has the sender ROOM/server, and a username has at most 128 bytes. That
+  -- leaves 121 bytes for the room's name. The rooms of Pusher apps may have longer names.
   target := CASE
     WHEN kind = 'notify' THEN rollcall_outbox.valid('subject', target, 255)
     WHEN kind = 'publish' AND NOT starts_with(target, '$pusher/') THEN rollcall_outbox.valid('room', target, 121)

@@ -1,6 +1,8 @@
--- Passes calls through the lanes, where calls wait that cannot be applied yet. With of_rooms these
--- are the lanes of whole rooms, and otherwise the lanes of messages. A call whose target has a lane
--- is appended to it. Returns the other calls, and the first calls of the lanes that are due.
+-- A lane is a queue of calls that cannot be applied yet, and of the later calls that must not
+-- overtake them. This appends each arriving call to its target's lane, if there is one. It returns
+-- the other calls, and the first calls of the lanes that are due for a retry. With `of_rooms` it
+-- handles the lanes that hold back all of a room's calls, and otherwise those that hold back only
+-- messages.
 CREATE OR REPLACE FUNCTION rollcall_outbox.pass(arrived rollcall_outbox.parked[], of_rooms boolean)
 RETURNS rollcall_outbox.parked[] LANGUAGE plpgsql AS $$
 DECLARE passed rollcall_outbox.parked[];
@@ -19,13 +21,14 @@ BEGIN
   SELECT array_agg(ROW(target, scope, id, tx, kind, name, data, is_split, parked_at,
     committed_us)::rollcall_outbox.parked ORDER BY ordinality) INTO passed FROM sorted WHERE lane IS NULL;
 
-  -- Calls from a room's lane are older, and go first. Messages from a lane go last, because the
-  -- passed calls may include state changes of the same transaction, which must precede them.
+  -- Calls released from a room's queue (lane) are older than the new calls, and so go first.
+  -- Messages released from a queue of messages go last, because the new calls may include state
+  -- changes of the same transaction, which must be delivered before its messages.
   RETURN CASE WHEN of_rooms THEN rollcall_outbox.release(true) || passed ELSE passed || rollcall_outbox.release(false) END;
 END $$;
 
--- Removes and returns the first calls of the lanes that are due for a retry, up to about the size
--- of a batch.
+-- Removes and returns the first calls of each lane (a queue of calls that could not be applied yet)
+-- that is due for a retry. Together they are at most about the size of a batch.
 CREATE OR REPLACE FUNCTION rollcall_outbox.release(of_rooms boolean)
 RETURNS rollcall_outbox.parked[] LANGUAGE plpgsql AS $$
 DECLARE
@@ -34,8 +37,8 @@ DECLARE
   released rollcall_outbox.parked[];
   ids bigint[];
   last_tx xid8;
-  -- The released calls as a fraction of a full batch, and the current transaction's calls as a
-  -- fraction of a full commit.
+  -- `batch_share` is the size of the released calls as a fraction of a full batch. `commit_share`
+  -- is the size of the current transaction's calls as a fraction of the largest Rollcall commit.
   batch_share float := 0;
   commit_share float;
 BEGIN
@@ -44,7 +47,9 @@ BEGIN
     ORDER BY retry_at LIMIT 200
   LOOP
     EXIT WHEN batch_share >= 1;
-    -- A message must not overtake the changes of its transaction, which may wait in the room's lane.
+    -- A room can have two queues (lanes) of waiting calls: one for messages only, and one for all
+    -- its calls. Postpone the first while the second has calls. Otherwise a message could be
+    -- delivered before the state changes that its transaction made.
     IF lane.scope = 'publish' AND EXISTS (SELECT FROM rollcall_outbox.parked WHERE target = lane.target AND scope = 'room') THEN
       UPDATE rollcall_outbox.lanes SET retry_at = clock_timestamp() + interval '1 s'
         WHERE target = lane.target AND scope = lane.scope;
@@ -62,8 +67,9 @@ BEGIN
       IF next.tx = last_tx IS NOT TRUE THEN
         commit_share := 0;
       END IF;
-      -- A blocked lane releases only one transaction, and a full batch takes no more. But stop only
-      -- between transactions, unless this one is too large for a commit anyway.
+      -- Stop after one transaction if the last attempt at this queue (lane) failed, and stop once
+      -- the batch is full. Do not stop within a transaction, because its calls should be applied
+      -- atomically, unless it is too large for one Rollcall commit anyway.
       EXIT WHEN ids <> '{}' AND (lane.is_blocked OR batch_share >= 1)
         AND (commit_share = 0 OR commit_share > 2 OR next.is_split);
 
@@ -96,8 +102,9 @@ CREATE OR REPLACE FUNCTION rollcall_outbox.amend(own_term bigint, own_number big
 RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
   held rollcall_outbox.batch := rollcall_outbox.hold(own_term, own_number);
-  -- The pause before a lane's next attempt. Each attempt delays the other rooms a little, so the
-  -- pause grows from 1 s to 5 s with the number of lanes and of retried calls.
+  -- The pause before calls that have to wait are tried again. Each retry delays the other rooms a
+  -- little, so the pause grows from 1 s to 5 s with the number of queues (lanes) of such calls, and
+  -- with the number of retried calls in this batch.
   lane_count integer := (SELECT count(*) FROM (SELECT FROM rollcall_outbox.lanes LIMIT 2500) l);
   retried_count integer := (SELECT count(at) FROM unnest(held.parked_at) at);
   pause interval := least(5000, greatest(1000, 2 * lane_count, 4 * retried_count)) * interval '1 ms';
@@ -108,8 +115,8 @@ BEGIN
       json_to_recordset(verdicts) AS (reason text, lane text, bytes integer, deletes boolean, splits boolean)
     ) WITH ORDINALITY r (tx, kind, target, name, data, is_split, parked_at, committed_us)
   ), refusals AS (
-    -- Keys from a refill or a repair have no transaction. They are not listed as refused, because
-    -- the application made no such call.
+    -- A call without a transaction was generated by the outbox itself, to send a key's current
+    -- value again. It is not listed in `refused`, because the application made no such call.
     INSERT INTO rollcall_outbox.refused (reason, tx, kind, target, name, data)
       SELECT reason, tx, kind, target, name, data FROM rest WHERE is_refused AND tx IS NOT NULL ORDER BY ordinality
   ), missed AS (
@@ -120,8 +127,9 @@ BEGIN
       ) latest WHERE is_refused AND kind = 'set'
       ON CONFLICT (room, key) DO UPDATE SET reason = excluded.reason, bytes = excluded.bytes, is_due = false
   ), waiting AS MATERIALIZED (
-    -- A message that was just released from a lane of messages returns to that lane, whatever the
-    -- verdict names, so that it stays ahead of the later messages there.
+    -- If the target already has a queue (lane) with waiting messages of this kind, a message that
+    -- must wait again goes to that queue, whichever one the relay has named. It was just taken from
+    -- there, and must stay ahead of the later messages.
     SELECT *, coalesce(parked_at, clock_timestamp()) AS since, coalesce((
       SELECT l.scope FROM rollcall_outbox.lanes l WHERE l.target = rest.target AND l.scope = rest.kind
         AND EXISTS (SELECT FROM rollcall_outbox.parked p WHERE p.target = l.target AND p.scope = l.scope)
@@ -132,17 +140,18 @@ BEGIN
       ON CONFLICT (target, scope) DO UPDATE
         SET reason = excluded.reason, since = excluded.since, retry_at = excluded.retry_at, is_blocked = true
   ), prepended AS (
-    -- Each negative id is below all earlier ones, which puts the calls at the front of their lane.
-    -- A transaction that exceeds a commit is flagged as split, so that the next attempt does not
-    -- release all of it.
+    -- Each negative id is below all earlier ones, which puts the calls at the front of their queue
+    -- (lane). A transaction that is too large for one Rollcall commit is flagged as split, so that
+    -- the next attempt need not take all of its calls from the queue.
     INSERT INTO rollcall_outbox.parked
       SELECT target, scope, -nextval('rollcall_outbox.numbers'), tx, kind, name, data,
         is_split OR count(*) OVER same > 1250 OR coalesce(sum(octet_length(data)) OVER same, 0) > 262144,
         since, committed_us
       FROM waiting WINDOW same AS (PARTITION BY tx) ORDER BY ordinality DESC
   )
-  -- A deletion that replaces a refused set gets the data 'null'. That tells it from a deletion by
-  -- the application, after which the key would no longer count as missing.
+  -- When a key's new value is refused, the key may be deleted instead, so that the room does not
+  -- keep the old value. That deletion gets the data 'null' to distinguish it from a deletion by the
+  -- application, which would remove the key from the table `missing`.
   SELECT
     array_agg(CASE
       WHEN deletes THEN ROW(tx, 'delete', target, name, 'null', is_split)::rollcall_outbox.call
@@ -156,7 +165,8 @@ BEGIN
     WHERE number = own_number;
 END $$;
 
--- Makes the next batches set a room's missing keys again, as many as fit into "space" bytes.
+-- Makes the next batches retry the keys of a room whose values the cluster has refused (the table
+-- `missing`), as many as fit into `space` bytes.
 CREATE OR REPLACE FUNCTION rollcall_outbox.retry(own_room text, space bigint) RETURNS void LANGUAGE sql AS $$
   UPDATE rollcall_outbox.missing SET is_due = true WHERE room = own_room AND key = ANY (ARRAY(
     SELECT key FROM (

@@ -94,7 +94,8 @@ BEGIN
 END $$;
 
 -- Starts a relay's recording of presence, shuts out earlier relays, and returns the position from
--- which to continue. If the prefixes have changed, it queues the deletion of the other names.
+-- which to continue. Only names that start with one of `own_prefixes` are recorded. If that list
+-- has changed, this queues the deletion of the names that no longer match it.
 CREATE OR REPLACE FUNCTION rollcall_outbox.presence_open(
   own_term bigint, own_cluster text, own_prefixes text[], grace interval)
 RETURNS json LANGUAGE plpgsql SET row_security = off AS $$
@@ -121,8 +122,9 @@ BEGIN
         SELECT FROM unnest(own_prefixes) prefix WHERE name ^@ prefix AND (prefix ^@ '$pusher/' OR NOT name ^@ '$pusher/'));
   END IF;
 
-  -- The new fence is at least the current time, so that a restored database cannot hand out a fence
-  -- that an earlier relay still holds.
+  -- The fence is the number that a relay's writes must match. The new one is at least the current
+  -- time in microseconds, so that a restored database cannot hand out a fence that an earlier relay
+  -- still holds.
   held.fence := greatest(held.fence + 1, extract(epoch FROM clock_timestamp()) * 1e6);
   held.cluster := own_cluster;
   held.prefixes := own_prefixes;
@@ -182,8 +184,9 @@ SET enable_seqscan = off SET enable_bitmapscan = off SET enable_sort = off SET j
       SELECT id FROM rollcall_outbox.presence_changes WHERE name >= c.name ORDER BY name, id LIMIT 1) AS first
     FROM rollcall_outbox.presence_changes c WHERE id >= floor AND retry_at IS NULL ORDER BY id LIMIT 2000
   ), later AS (
-    -- This locks the name's first change. Otherwise a former relay could apply that change right
-    -- now, and would not see that it must wake up the one set aside here.
+    -- Postpone a name's later changes until its oldest one is applied, but only while holding a
+    -- lock on that oldest change. Otherwise a former relay could apply the oldest change right now,
+    -- and would not see that it must make the next one due again.
     UPDATE rollcall_outbox.presence_changes SET retry_at = 'infinity' WHERE id = ANY (ARRAY(
       SELECT id FROM arrived WHERE id <> first
         AND (SELECT true FROM rollcall_outbox.presence_changes WHERE id = first FOR KEY SHARE SKIP LOCKED)))
@@ -226,8 +229,9 @@ BEGIN
   )
   SELECT ARRAY(SELECT c FROM removed ORDER BY id), ARRAY(SELECT name FROM due WHERE is_new) INTO taken, new_names;
 
-  -- Each name's next change becomes due. With "=", the planner could search the primary key instead
-  -- of presence_order. Without the upper bound, each search would pass all rows just deleted.
+  -- Makes each name's next change due. The name is compared with BETWEEN, because with "=" the
+  -- planner could search the primary key instead of the index `presence_order`. With ">=" alone,
+  -- each search would pass over all the rows that were just deleted.
   UPDATE rollcall_outbox.presence_changes SET retry_at = NULL WHERE id = ANY (ARRAY(
     SELECT next.id FROM unnest(taken) c, LATERAL (
       SELECT id, retry_at FROM rollcall_outbox.presence_changes WHERE name BETWEEN c.name AND c.name

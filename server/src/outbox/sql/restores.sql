@@ -5,9 +5,10 @@ CREATE OR REPLACE FUNCTION rollcall_outbox.witnesses() RETURNS bigint LANGUAGE s
   SELECT count(*) FROM rollcall_outbox.state WHERE room = '';
 $$;
 
--- Leaves exactly one witness. Its key is random, so that it cannot collide with the witness that a
--- running restore is about to load. Two witnesses show that a restore finished after the last
--- refill had started, so the refill starts again.
+-- Leaves exactly one witness, the row of the table `state` that marks the data as complete. Its key
+-- is random, so that it cannot collide with the witness that a running restore is about to load.
+-- Two witnesses show that a restore finished after the relay had begun to send all keys to the
+-- cluster again (a refill), so that refill starts over.
 CREATE OR REPLACE FUNCTION rollcall_outbox.witness() RETURNS void LANGUAGE sql AS $$
   UPDATE rollcall_outbox.batch SET refill = ARRAY['false', '', ''] WHERE rollcall_outbox.witnesses() > 1;
   DELETE FROM rollcall_outbox.state
@@ -25,14 +26,15 @@ BEGIN
     rollcall_outbox.lanes, rollcall_outbox.parked, rollcall_outbox.revocations IN ACCESS SHARE MODE;
 END $$;
 
--- Whether the trigger seal exists. A restore creates triggers after it has loaded all rows, so
--- without it a restore may still be running.
+-- Whether the trigger named `seal` exists. A restore creates triggers after it has loaded all rows,
+-- so while the trigger is missing, a restore may still be running.
 CREATE OR REPLACE FUNCTION rollcall_outbox.has_seal() RETURNS boolean LANGUAGE sql STABLE AS $$
   SELECT EXISTS (SELECT FROM pg_trigger WHERE tgrelid = 'rollcall_outbox.calls'::regclass AND tgname = 'seal');
 $$;
 
--- Locks the batch as the function hold does, and also fails if the table state was truncated. A
--- sweep would otherwise take every key for lost.
+-- Locks the batch as the function `hold` does, and also fails if the table `state` was truncated.
+-- After a restore, the relay deletes from the cluster the outbox's keys that this table lacks, so
+-- an empty table would make it delete all of them.
 CREATE OR REPLACE FUNCTION rollcall_outbox.hold_complete(own_term bigint, own_number bigint)
 RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
@@ -42,10 +44,13 @@ BEGIN
   END IF;
 END $$;
 
--- The batch time after which this database has lost what the cluster received, or NULL if no sweep
--- is needed. newest_us is the latest batch time that the cluster has seen. A batch row without a
--- time was created by the migration or a repair. If the witness exists, only that row was lost, and
--- no sweep is needed.
+-- Detects that this database is behind the cluster, as after a restore. It returns the cut-off, the
+-- time of the last batch that the database knows of, or NULL if nothing was lost. A sweep then
+-- removes from the cluster what later batches had delivered. `newest_us` is the time of the latest
+-- batch that the cluster has seen.
+--
+-- A batch row without a time was created by the migration or by `repair`. That alone needs no
+-- sweep, as long as the table `state` has its witness, the row that marks the data as complete.
 CREATE OR REPLACE FUNCTION rollcall_outbox.cut_off(own_cluster text, newest_us bigint)
 RETURNS bigint LANGUAGE sql STABLE AS $$
   SELECT coalesce(taken_us, 0) FROM (SELECT) one LEFT JOIN (
@@ -55,8 +60,9 @@ RETURNS bigint LANGUAGE sql STABLE AS $$
   WHERE newest_us > 0 AND (taken_us < newest_us OR sweeper IS NOT NULL OR rollcall_outbox.witnesses() = 0);
 $$;
 
--- Records an operator's confirmation of a sweep. It fails if the cut-off is no longer the one for
--- which the operator was shown the losses.
+-- Records an operator's confirmation of a sweep, which removes from the cluster the keys and
+-- messages that this database has lost. `cut_off_us` is the time for which the operator was shown
+-- those losses. The call fails if the database now yields a different time.
 CREATE OR REPLACE FUNCTION rollcall_outbox.confirm(own_cluster text, newest_us bigint, cut_off_us bigint)
 RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
@@ -68,9 +74,10 @@ BEGIN
   PERFORM rollcall_outbox.witness();
 END $$;
 
--- The indexes of the items that this database has lost. An item is either a room and a key, or the
--- transaction of a message that was delivered after the cut-off. A key is lost if the table state
--- has no value for it. A message is lost unless its transaction still waits here.
+-- Returns the indexes of the `items` that the cluster has, but that this database has lost in a
+-- restore. An item is either a room and a key, or the transaction of a message that was delivered
+-- after the last batch that this database knows of. A key is lost if the table `state` has no value
+-- for it. A message is lost unless its transaction still waits for delivery here.
 CREATE OR REPLACE FUNCTION rollcall_outbox.lost(items json) RETURNS SETOF bigint LANGUAGE sql STABLE AS $$
   WITH item AS MATERIALIZED (
     SELECT * FROM ROWS FROM (
@@ -91,9 +98,10 @@ CREATE OR REPLACE FUNCTION rollcall_outbox.lost(items json) RETURNS SETOF bigint
   END;
 $$;
 
--- The last step of a relay's start, after any sweep. It raises the batch's time to at least the
--- latest that the cluster has seen, and returns it. A second restore to this point therefore
--- removes no message that a sweep has spared.
+-- The last step of a relay's start, after any sweep has removed from the cluster what a restored
+-- database has lost. It raises the batch's time to at least that of the latest batch that the
+-- cluster has seen, and returns it. A sweep considers only messages delivered after this time, so a
+-- later restore to this point does not remove the messages that this sweep has kept.
 CREATE OR REPLACE FUNCTION rollcall_outbox.resume(
   own_term bigint, own_number bigint, newest_us bigint, has_swept boolean)
 RETURNS bigint LANGUAGE sql AS $$

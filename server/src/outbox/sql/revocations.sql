@@ -1,6 +1,7 @@
--- The revocations that the cluster has not applied yet. They stay outside the batches, so that no
--- lane delays one and no recovery discards one. A relay of version 1, which does not know them,
--- leaves them for an upgraded relay.
+-- The token revocations that the cluster has not applied yet. They stay outside the batches of
+-- other calls, so that a revocation never waits behind a blocked call, and is not discarded with a
+-- batch after a restore. A relay of schema version 1 does not know this table, and leaves its rows
+-- for an upgraded relay.
 DO $$ BEGIN
   IF to_regclass('rollcall_outbox.revocations') IS NOT NULL THEN
     RETURN;

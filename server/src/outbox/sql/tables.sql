@@ -80,10 +80,12 @@ DO $$ BEGIN
   -- open.
   CREATE TABLE rollcall_outbox.batch (
     number bigint PRIMARY KEY,
-    -- The current relay's random term. Only a relay that knows it may change this row.
+    -- A random number that identifies the current relay. Only a relay that knows it may change this
+    -- row.
     term bigint NOT NULL DEFAULT 0,
-    -- A random number that the cluster's cursor has too. The relay replaces it when the cursor and
-    -- this row no longer agree, because one side has lost data.
+    -- A random number that is also stored in the cluster's record of the delivery progress. The
+    -- relay replaces it when that record and this row no longer agree, because one side has lost
+    -- data.
     series bigint NOT NULL DEFAULT 0,
     -- The cluster that may have applied the calls.
     cluster text,
@@ -97,7 +99,8 @@ DO $$ BEGIN
     -- when this snapshot was taken has a position at or above the floor.
     snapshot pg_snapshot,
     floor bigint NOT NULL DEFAULT 0,
-    -- During a refill, the last entry of the index refill_order that was read. Otherwise NULL.
+    -- While all keys are being sent to the cluster again (a refill), the last entry of the index
+    -- `refill_order` that was read. Otherwise NULL.
     refill text[]
   );
   ALTER TABLE rollcall_outbox.batch ALTER calls SET STORAGE EXTERNAL;
@@ -111,22 +114,25 @@ DO $$ BEGIN
 
   -- A column that ends in _us has Unix microseconds.
   ALTER TABLE rollcall_outbox.batch
-    -- These arrays run parallel to "calls": when each call was first parked, and when its
-    -- transaction committed. They may be shorter than "calls".
+    -- These arrays run parallel to `calls`: when each call first had to wait in the table `parked`,
+    -- and when its transaction committed. They may be shorter than `calls`.
     ADD parked_at timestamptz[],
     ADD committed_us bigint[],
-    -- When this batch was taken. The time increases with each batch. After a restore, a sweep
-    -- removes the messages of later batches from the cluster.
+    -- When this batch was taken. The time increases with each batch. If the database is restored to
+    -- this point, the relay removes the messages of later batches from the cluster (a sweep).
     ADD taken_us bigint,
-    -- For each former owner, the value of taken_us when another cluster replaced it.
+    -- For each cluster that owned the outbox earlier, the value of `taken_us` when another cluster
+    -- took over.
     ADD departures jsonb,
-    -- The cluster whose sweep is running or confirmed, and when the last sweep ended.
+    -- A sweep removes from the cluster what a restored database has lost. These are the cluster
+    -- whose sweep is running or confirmed, and the time when the last sweep ended.
     ADD sweeper text,
     ADD swept_at timestamptz,
     -- Why the relay waits for a hand-over.
     ADD wait_reason text;
 
-  -- The keys and messages that a sweep has removed from the cluster. They stay for 7 days.
+  -- The keys and messages that the relay has removed from the cluster, because a restore of this
+  -- database had lost them. They stay for 7 days.
   CREATE TABLE rollcall_outbox.removed (
     removed_at timestamptz NOT NULL,
     kind text NOT NULL,
@@ -169,7 +175,7 @@ DO $$ BEGIN
     target text COLLATE "C",
     scope text COLLATE "C",
     reason text NOT NULL,
-    -- When the lane's first call was parked.
+    -- Since when the first call in this queue has been waiting.
     since timestamptz NOT NULL,
     retry_at timestamptz NOT NULL,
     -- Whether the last attempt has failed. The next attempt then releases only one transaction.
@@ -178,7 +184,7 @@ DO $$ BEGIN
   );
   CREATE INDEX retry_times ON rollcall_outbox.lanes (retry_at);
 
-  -- The calls in the lanes, in the order of their ids.
+  -- The calls that wait in the queues that the table `lanes` lists. Each queue is ordered by id.
   CREATE TABLE rollcall_outbox.parked (
     target text COLLATE "C",
     scope text COLLATE "C",

@@ -5,9 +5,13 @@ CREATE OR REPLACE FUNCTION rollcall_outbox.micros(at timestamptz) RETURNS bigint
   SELECT (extract(epoch FROM at) * 1000000)::bigint;
 $$;
 
--- Makes a cluster the owner, ends the current term and starts a refill. A former owner gets back
--- the batch time at which it was replaced. Otherwise, if a test cluster had used a restored
--- database, its newer batches would hide from production that the database is behind.
+-- Makes `successor` the cluster that owns the outbox, shuts out the current relay, and starts to
+-- send all keys again (a refill).
+--
+-- If that cluster was the owner before, the time of the latest batch is reset to its value when the
+-- cluster was replaced. A relay detects a restore by that time being older than its cluster's.
+-- Otherwise, if a test cluster had used a restored database, the test's newer batches would hide
+-- from production that the database is behind.
 CREATE OR REPLACE FUNCTION rollcall_outbox.hand_over(successor text)
 RETURNS void LANGUAGE sql AS $$
   UPDATE rollcall_outbox.owner
@@ -57,9 +61,10 @@ BEGIN
   RETURN held;
 END $$;
 
--- Starts a refill, after the database or the cluster has lost data. The cluster may already have
--- the calls that were committed until applied_through, and those of a batch that it has lost track
--- of. Their messages move to the table refused, so that none is delivered twice.
+-- Starts to send all keys again (a refill), after the database or the cluster has lost data. The
+-- cluster may already have the calls that were committed until `applied_through`, and those of a
+-- batch that it has lost track of. Their messages move to the table `refused`, so that none is
+-- delivered twice.
 CREATE OR REPLACE FUNCTION rollcall_outbox.resync(
   own_term bigint, own_number bigint, own_cluster text, own_series bigint, applied_through timestamptz)
 RETURNS void LANGUAGE plpgsql AS $$
@@ -74,7 +79,8 @@ BEGIN
   ), waiting AS (
     DELETE FROM rollcall_outbox.calls WHERE tx = ANY (ARRAY(SELECT tx FROM old)) RETURNING *
   ), parked AS (
-    -- If the cluster is ahead of the database, it may already have received the parked calls.
+    -- If the cluster is ahead of the database, it may already have received the calls that wait for
+    -- a retry in the table `parked`.
     DELETE FROM rollcall_outbox.parked WHERE held.series <> own_series AND held.through <= applied_through
     RETURNING *
   )

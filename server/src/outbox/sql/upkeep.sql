@@ -130,8 +130,9 @@ CREATE OR REPLACE FUNCTION rollcall_outbox.repair() RETURNS void LANGUAGE sql AS
     FROM surplus, unnest(calls) WHERE kind IN ('publish', 'notify');
   INSERT INTO rollcall_outbox.batch SELECT 0 WHERE NOT EXISTS (SELECT FROM rollcall_outbox.batch);
 
-  -- Changing the fence restarts the relay's recorder, which then compares the presence table with
-  -- the cluster. A TRUNCATE may have emptied that table.
+  -- The relay's writes of presence must match the number `fence`, so changing it makes the relay
+  -- start over and compare the whole presence table with the cluster. That is needed because a
+  -- TRUNCATE may have emptied the table.
   UPDATE rollcall_outbox.presence_position SET fence = -abs(fence);
 
   SELECT rollcall_outbox.adopt();

@@ -78,8 +78,8 @@ struct Unsent {
     held: Option<FetchedObjects>,
     /// The size of the unsent messages, which the response holds.
     message_bytes: usize,
-    /// An upper bound for the size of the messages that the state has dropped or replaced since the
-    /// snapshot.
+    /// An upper bound on the bytes of the messages that the replicated state has evicted, deleted
+    /// or edited since the snapshot was taken.
     dropped_bytes: usize,
 }
 

@@ -51,8 +51,9 @@ pub(super) enum Input {
 /// Writes that have passed authorization, validation and rate limits.
 pub(crate) struct Admitted {
     operations: Vec<Validated>,
-    /// Whether the memory guard refuses these writes. They may then be submitted only if
-    /// `Shard::require_retry` finds that they repeat writes which the log has already applied.
+    /// Whether the server is too short of memory to accept these writes. They may then be submitted
+    /// only if `Shard::require_retry` finds that they repeat writes which the log has already
+    /// applied.
     pub(super) only_as_retry: bool,
 }
 

@@ -45,7 +45,8 @@ pub(crate) struct Erasure {
 }
 
 impl Erasure {
-    /// The published state must include every acknowledged write.
+    /// Validates an erasure and records the state from which it starts. The caller must first wait
+    /// until this server's state includes every acknowledged write, or the erasure would miss data.
     pub(crate) async fn begin(
         service: &Arc<Service>,
         filter: Filter,
@@ -83,12 +84,14 @@ impl Erasure {
         &self.filter
     }
 
-    /// An empty tally for [`Self::run`].
+    /// Creates the empty record in which [`Self::run`] counts the erased items and collects its
+    /// warnings.
     pub(crate) fn tally(&self) -> Tally {
         Tally::new(self.mode, self.service.context.config.tuning.erase_within_s)
     }
 
-    /// Decodes objects, and so must not run on a shard's thread. It may be cancelled at any point.
+    /// Performs the erasure. It decodes archived objects, which would delay a shard's clients, and
+    /// so must run on another thread. It may be cancelled at any point.
     pub(crate) async fn run(self, tally: &Tally) -> Result<(), String> {
         self.announce(tally).await?;
         let Self { service, filter, entries, start, scan, runtime, .. } = self;
@@ -125,7 +128,11 @@ impl Erasure {
         Ok(())
     }
 
-    /// Precedes the deletions, so that a lost object cannot keep the erasure from the other copies.
+    /// Announces the erasure in the log, which reports it to webhooks and keeps resuming
+    /// subscriptions from replaying the erased content.
+    ///
+    /// This comes before the deletions, so that it still happens if they fail because an archived
+    /// object is missing.
     async fn announce(&self, tally: &Tally) -> Result<(), String> {
         if !tally.is_dry_run() {
             let erasure = AnnouncedErasure {

@@ -70,7 +70,8 @@ impl<'a> Importer<'a> {
         }
     }
 
-    /// Stores the records that are not stored yet. Each room's part is one log entry.
+    /// Stores the records of an import's batch that are not stored yet. The records of each room
+    /// become one log entry.
     pub(crate) async fn store(&self, batch: Batch, operator: &str) -> Result<Stored, Error> {
         let Batch { options, parts, replaces } = &batch;
         let records: usize = parts.iter().map(|part| part.records.len()).sum();
@@ -115,8 +116,8 @@ impl<'a> Importer<'a> {
         Ok(stored)
     }
 
-    /// Converts one room's part of a batch into a log entry. Returns `None` if the whole part has
-    /// been imported before.
+    /// Converts the records that an import's batch has for one room into a log entry. Returns
+    /// `None` if all of them have been imported before.
     fn prepare(
         &self,
         part: &Part,
@@ -178,8 +179,8 @@ impl<'a> Importer<'a> {
         Ok(())
     }
 
-    /// Stores one room's part. An import that replaces a room's state clears it only here, after
-    /// the room's first part has passed the checks.
+    /// Stores the records that an import's batch has for one room. An import that replaces the
+    /// room's state clears it only here, after the room's first records have passed the checks.
     async fn store_part(&self, mut share: Share, import: Import) -> Result<(), Error> {
         if import.replaces && import.position == 0 {
             self.apply(share, Import::opening(import.source.clone())).await?;

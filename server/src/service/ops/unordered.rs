@@ -264,7 +264,8 @@ fn has_webhook(database: &Database, sender: &Username) -> bool {
     })
 }
 
-/// The principals that hold a direct message's recipient.
+/// The principals whose sessions have registered `name`, the recipient of a direct message. Only
+/// they may receive the message.
 fn owners(database: &Database, name: &Username) -> Result<Vec<Principal>, Error> {
     let user = database.user(name).ok_or_else(|| refused(Refusal::NotFound, Some(name)))?;
     let mut owners: Vec<_> =

@@ -108,7 +108,8 @@ impl Service {
         }
     }
 
-    /// The problems that need an operator, apart from the write faults.
+    /// The problems that need an operator, except those that make the server refuse writes. The
+    /// status lists those separately, in `write_faults` and `archive_faults`.
     fn warnings(&self, format_switch: Option<&FormatSwitch>) -> Vec<StatusWarning> {
         let mut warnings = self.clock_warnings();
         warnings.extend(self.capacity_warnings());

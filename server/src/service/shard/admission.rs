@@ -168,8 +168,8 @@ impl Shard {
         Ok(())
     }
 
-    /// Verifies a token away from the node's thread, so that a reconnect storm does not delay
-    /// replication.
+    /// Verifies a token on a helper thread instead of the thread that runs replication, so that a
+    /// reconnect storm does not delay replication.
     pub(super) async fn log_in_on_helper(
         &self,
         from: Arrival,

@@ -15,7 +15,8 @@ use tokio::sync::mpsc;
 use crate::net::reply::{Reply, text};
 use crate::runtime::background;
 
-/// Marks a response whose timeout restarts while the client reads. The flag is set for each part.
+/// Marks a response whose timeout restarts as long as the client keeps reading. The flag is set
+/// whenever another chunk of the body is sent.
 #[derive(Clone, Default)]
 pub(super) struct Advancing(pub(super) Arc<AtomicBool>);
 

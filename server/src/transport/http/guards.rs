@@ -62,7 +62,8 @@ pub(super) async fn call_api<F: Future<Output = Reply>>(
         Err(error) => Err(error),
     };
     let subject = caller.as_ref().ok().and_then(|it| it.grant.as_ref()?.subject.clone());
-    // The login has recorded a refused token, with a more exact cause.
+    // Do not record a refused token for the console again. The token check has already done so,
+    // with a more exact cause.
     let is_recorded = caller.as_ref().is_err_and(|it| it.code == ErrorCode::Unauthenticated);
     let uri = request.uri().clone();
     let rooms = Arc::<OnceLock<_>>::default();
@@ -157,7 +158,8 @@ pub(super) async fn rate_limit(
 ) -> Result<Reply, ApiError> {
     charge(&exchange, &request)?;
     let (headers, context) = (request.headers(), &exchange.service().context);
-    // Health checks and operators come from the proxy's network too, but without its header.
+    // Validate the header with the client's address only if the request has it. Health checks and
+    // operators connect from the trusted proxy's network too, but directly, and so lack the header.
     if headers.contains_key(client_address::header(&context.config)) {
         client_address::require_named(headers, exchange.remote.peer, context)?;
     }

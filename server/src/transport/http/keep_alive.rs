@@ -27,9 +27,11 @@ pub(super) struct Progress {
     requests: Cell<u64>,
     is_handling: Cell<bool>,
     traffic: Arc<Traffic>,
-    /// Set if the last response may take as long as it advances.
+    /// Set if the last response is a download, which has no time limit as long as the client keeps
+    /// reading.
     download: RefCell<Option<Advancing>>,
-    /// Shared with the body of the current request until that has been read.
+    /// The current request's body holds a clone of this `Arc` until it has been read, so the
+    /// reference count shows whether the request is still arriving.
     reading: Arc<()>,
 }
 
@@ -104,8 +106,9 @@ impl Phase {
     }
 }
 
-/// Announces the end of the connection, or how long it may stay idle. Without that hint, many
-/// clients close it after 4 s.
+/// Sets `Connection: close` on a connection's last response, and otherwise a `Keep-Alive` header
+/// with the time that it may stay idle. Without that header, many clients close an idle connection
+/// after 4 s.
 pub(super) fn announce(reply: &mut Reply, is_last: bool, tuning: &Tuning) {
     if reply.status() == StatusCode::SWITCHING_PROTOCOLS {
         return;
@@ -113,8 +116,9 @@ pub(super) fn announce(reply: &mut Reply, is_last: bool, tuning: &Tuning) {
     if is_last {
         reply.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
     } else {
-        // A load balancer may silently drop an idle connection. It is only known to keep one for as
-        // long as the slowest heartbeat, because WebSockets need that too.
+        // A load balancer may silently drop an idle connection, so the advertised idle time is at
+        // most the longest heartbeat interval. The load balancer must tolerate that much silence
+        // anyway, or it would drop WebSockets too.
         let tolerated = tuning.heartbeat.max(tuning.max_heartbeat).min(MAX_IDLE_HINT);
         let hint = format!("timeout={}", tuning.http_idle.min(tolerated).as_secs());
         reply.headers_mut().insert(KEEP_ALIVE, hint.try_into().expect("the hint is ASCII"));
@@ -196,8 +200,9 @@ impl Drop for Lent {
 }
 
 const KEEP_ALIVE: HeaderName = HeaderName::from_static("keep-alive");
-/// Many load balancers drop an idle connection after a minute. Node.js would follow a hint of up to
-/// ten minutes.
+/// The longest idle time that the `Keep-Alive` header advertises. Many load balancers drop an idle
+/// connection after a minute, but Node.js would keep using it for as long as the header allows, up
+/// to ten minutes.
 const MAX_IDLE_HINT: Duration = Duration::from_secs(50);
 /// The shortest time allowed for a request and its response. It covers the timeouts of the body and
 /// of a write.

@@ -25,7 +25,8 @@ use crate::service::request_rooms::RequestRooms;
 pub(super) async fn publish(api: Api, request: hyper::Request<Body>) -> Result<Reply, ApiError> {
     let (Parts { uri, headers, .. }, body) = request.into_parts();
 
-    // If it were ignored, a direct message would reach the whole room.
+    // Refuse a recipient (`user` or `to`) in the query string. If the parameter were ignored, a
+    // message meant for one user would reach the whole room.
     let mut parameters = query::pairs(uri.query().unwrap_or_default());
     if let Some((name, _)) = parameters.find(|(name, _)| name == "user" || name == "to") {
         return Err(refusal(&name, "query").into());

@@ -1,5 +1,6 @@
-//! `POST /archive/new-folder`: makes the cluster stop writing to its archive folder and start a new
-//! one. An operator does this after deliberately restoring the storage or a disk.
+//! `POST /archive/new-folder`: makes the cluster stop writing archived objects under their current
+//! name prefix in the storage (its folder), and start a new one. An operator does this after
+//! deliberately restoring the storage or a disk.
 
 use hyper::{StatusCode, Uri};
 use rollcall_replica::archive::abandon_folder;
@@ -35,7 +36,8 @@ pub(super) async fn leave(
     })
 }
 
-/// Returns the name of the folder that the cluster has left.
+/// Makes the cluster start a new folder in the archive's storage, and returns the name of the
+/// folder that it used until now.
 async fn abandon(service: &Service, is_forced: bool) -> Result<String, (StatusCode, String)> {
     let refused = |cause: &str| (StatusCode::CONFLICT, format!("{cause}; nothing was changed"));
     let unavailable = |cause| (StatusCode::SERVICE_UNAVAILABLE, cause);

@@ -17,8 +17,8 @@ pub(super) async fn hand_over(
     let is_confirmed = pairs(uri.query().unwrap_or_default())
         .any(|(name, value)| name == "yes" && value == "true");
 
-    // Catch up first, because the counts of what a hand-over would remove must include every
-    // acknowledged write.
+    // Catch up with the log first. A hand-over is refused without confirmation if it would remove
+    // keys or messages from this cluster, and that check must see every acknowledged write.
     SendWrapper::new(exchange.host.shard.current_database()).await?;
     let cluster = exchange.service().take_over_outbox(is_confirmed).await?;
     tracing::info!(name: AUDIT, cluster, is_confirmed, by = operator, "outbox handed over");

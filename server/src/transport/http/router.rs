@@ -168,8 +168,8 @@ fn is_back_end_publish(request: &Request<Body>) -> bool {
         && !request.headers().contains_key(ORIGIN)
 }
 
-/// The queue in which a WebSocket handshake waits for its turn. Peers have their own, and clients
-/// use the listener's `lane`.
+/// The queue (`Lane`) in which a WebSocket handshake waits for its turn. Other servers of the
+/// cluster have their own queue. Clients use `lane`, the queue of the listener that accepted them.
 pub(super) fn lane_of_upgrade(path: &str, lane: Lane) -> Lane {
     if path == PEER { Lane::Peer } else { lane }
 }

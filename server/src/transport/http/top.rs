@@ -63,7 +63,8 @@ fn field(name: Option<&str>) -> Result<Field, Error> {
     })
 }
 
-/// The values of `by`. The first is the default.
+/// The values of the query parameter `by`, which selects the quantity that ranks the rooms. The
+/// first is the default.
 const FIELDS: [(&str, Field); 7] = [
     ("last_revision", |_, _, usage| usage.last_revision.0),
     ("members", |_, room, _| room.members),

@@ -93,7 +93,8 @@ fn check_publication(rules: &Rules, it: &Publication) -> Result<(), Error> {
     check_history(rules, it)
 }
 
-/// Checks a published message against its room's history, but not against `data_bytes`.
+/// Checks that a published message is small enough for its room's history to retain it. It does not
+/// check the limit `data_bytes`.
 pub(in crate::service::ops) fn check_history(rules: &Rules, it: &Publication) -> Result<(), Error> {
     check_new_message(rules, rule_of(rules, it), it.options.transient, || stored_bytes(it.clone()))
 }

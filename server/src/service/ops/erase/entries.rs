@@ -24,7 +24,8 @@ pub(crate) enum Entries {
 }
 
 impl Entries {
-    /// Interprets the parameter `state`.
+    /// Decides from the request's parameter `state` whether state entries are erased too. By
+    /// default, erasing a room includes them, and erasing a user does not.
     pub(crate) fn requested(filter: &Filter, state: Option<bool>) -> Result<Self, Error> {
         let refuse = |message| Err(Error::in_field("state", message));
         match (&filter.user, state) {
@@ -77,7 +78,8 @@ impl<'a> EntryEraser<'a> {
         }
     }
 
-    /// Notes the entries to erase among `items`, and returns whether there are any.
+    /// Remembers the state entries among `items` that must be erased, and returns whether there are
+    /// any.
     pub(super) fn select(&mut self, room: &RoomKey, items: &[Item]) -> bool {
         let Some(name) = room.name() else { return false };
         let (kept, erased): (Vec<_>, Vec<_>) = items
@@ -168,7 +170,9 @@ impl<'a> EntryEraser<'a> {
     async fn load_and_apply(&self, erased: ErasedState) -> Result<Outcome, Setback> {
         let archived = self.service.backend.state().database.archived_state(&erased.room);
         if let Some(archived) = archived {
-            // A load must outlive the erasure's own runtime, because clients' writes may join it.
+            // Start loading the room's archived state on the shard's runtime. Clients' writes may
+            // wait for the same load, so it must continue even if the erasure and its own runtime
+            // end.
             let load = {
                 let _entered = self.runtime.enter();
                 self.service.archive.loads.start(&None, archived, || {})
@@ -183,8 +187,10 @@ const fn entry_of(item: &Item) -> Option<&StateEntry> {
     if let Item::Entry(found) = item { Some(&found.entry) } else { None }
 }
 
-/// A Yjs update can hold the text of several authors, and later updates depend on it. The
-/// provider's ephemeral entries hold only cursors and names.
+/// Whether a state entry is an update of a Yjs document. Such entries are not erased, because an
+/// update can hold the text of several authors, and later updates depend on it. The Yjs provider's
+/// entries with `ephemeral` set, which last only as long as their session, are not updates: they
+/// hold only cursors and names.
 fn is_part_of_document(entry: &StateEntry) -> bool {
     entry.key.as_str().starts_with("yjs/") && entry.ephemeral != Some(true)
 }

@@ -1,4 +1,8 @@
-//! Removes the keys and messages that the outbox's sweep selects among the marked ones.
+//! Removes the keys and messages that the outbox has delivered, but that its PostgreSQL database
+//! has since lost in a restore. The outbox calls this a *sweep*.
+//!
+//! The replicated state marks what the outbox wrote. This module scans the marked items, and the
+//! outbox selects the lost ones among them.
 
 use std::pin::pin;
 
@@ -49,7 +53,8 @@ pub(in crate::service::ops) async fn sweep(
                     items += batch.items.len();
                     step.push(batch);
                 }
-                // Nobody can read that object either, and it must not stop the outbox for good.
+                // Skip an archived object that is missing or corrupt. Clients cannot read its
+                // content either, and failing here would stop the outbox's delivery for good.
                 Some(Err(error)) if matches!(error.defect, Defect::Missing | Defect::Corrupt) => {
                     tracing::warn!(%error, "outbox sweep skips an object");
                 }
@@ -68,7 +73,9 @@ struct Remover<'a> {
     service: &'a Service,
     messages: Queue<'a>,
     pace: Pace<'a>,
-    /// As in [`OutboxStep::Sweep`].
+    /// The time of the latest outbox batch that the cluster had seen when the scan began. If that
+    /// has changed, another relay may have set the keys again, so [`OutboxStep::Sweep`] deletes
+    /// nothing.
     newest_us: u64,
 }
 

@@ -19,12 +19,14 @@ pub(super) struct Pace<'a> {
     waits: BTreeMap<String, Wait>,
 }
 
-/// The erasure's wait for one endpoint.
+/// Whether the erasure is waiting for a webhook endpoint to work off its backlog of events.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 enum Wait {
     #[default]
     Idle,
-    /// Only a new low is progress, because other events can keep a working endpoint behind forever.
+    /// The erasure waits for the backlog to shrink. `lowest_bytes` is its smallest size during this
+    /// wait, reached at `since`. Only a new minimum counts as progress, because other events can
+    /// keep the backlog of a working endpoint large forever.
     Draining {
         lowest_bytes: u64,
         since: Instant,
@@ -41,7 +43,8 @@ impl<'a> Pace<'a> {
         Self { service, tally, events, waits: BTreeMap::new() }
     }
 
-    /// Waits until a step may cause events in `rooms`. Returns how many, from 1 to [`STEP_ITEMS`].
+    /// Waits until the webhook backlogs have space for more deletion events from `rooms`. Returns
+    /// how many deletions the erasure may make next, from 1 to [`STEP_ITEMS`].
     pub(super) async fn next_step(&mut self, rooms: &[&RoomKey]) -> usize {
         loop {
             sleep(PAUSE).await;
@@ -74,8 +77,9 @@ impl<'a> Pace<'a> {
 }
 
 impl Wait {
-    /// The events that fit into the first half of a backlog, or `None` if the endpoint is not
-    /// awaited any more. The second half is left for other events.
+    /// How many deletion events fit into a webhook backlog without filling more than half of it.
+    /// The other half is left for other events. Returns `None` if the erasure has stopped waiting
+    /// for this endpoint, because its backlog did not shrink.
     fn allowance(&mut self, bytes: u64, limit_bytes: u64, now: Instant) -> Option<usize> {
         let fitting = (limit_bytes / 2).saturating_sub(bytes) / EVENT_BYTES;
         let events = (fitting as usize).max(usize::from(bytes == 0));
@@ -93,20 +97,23 @@ impl Wait {
     }
 }
 
-/// An endpoint's prefix applies to usernames, so it can be longer than the room.
+/// Whether a webhook endpoint may receive events from this room. The endpoint's prefix applies to
+/// usernames, so it also matches if it is longer than the room's name, such as `general/a`.
 fn may_select(endpoint: &Endpoint, room: &RoomKey) -> bool {
     let room = room.as_str();
     let prefix = endpoint.prefix.as_ref().map_or("", |prefix| prefix.as_str());
     room.starts_with(prefix) || prefix.starts_with(room)
 }
 
-/// The most deletions in one step. With [`PAUSE`], subscribers get at most 10,000 events a second.
+/// The most deletions that an erasure makes between two pauses. With a pause of [`PAUSE`],
+/// subscribers get at most 10,000 events a second.
 pub(super) const STEP_ITEMS: usize = 100;
-/// The most rooms whose state changes at once. More archived rooms could evict each other before
-/// their keys are deleted.
+/// The most rooms whose state entries are deleted concurrently. An archived room must be loaded
+/// into memory first, and more such rooms could evict each other before their keys are deleted.
 pub(super) const ROOMS_AT_ONCE: usize = 8;
 const PAUSE: Duration = Duration::from_millis(10);
-/// At least what a deletion with the longest names counts in a backlog.
+/// An upper bound on the bytes that one deletion event takes in a webhook backlog, even with the
+/// longest names.
 const EVENT_BYTES: u64 = 1024;
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 

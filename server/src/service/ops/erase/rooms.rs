@@ -1,4 +1,4 @@
-//! Erases whole rooms, each with one call and without reading its objects.
+//! Erases whole rooms. Each takes one log entry, and its archived data need not be read.
 
 use futures::future::try_join_all;
 use rollcall_replica::Database;
@@ -28,7 +28,8 @@ pub(super) async fn erase(
     let mut found = start.erasable_rooms(filter);
     let mut pending = Vec::new();
     if let Rooms::One(room) = &filter.rooms {
-        // A room without data can still have the record of an import.
+        // Erase the named room even if it has no messages or state, because the cluster may still
+        // hold the record of an import into it.
         pending.push(found.next().unwrap_or_else(|| room.into()));
         let nested = Filter { rooms: Rooms::Prefix(room.prefix()), ..Filter::default() };
         if rooms(start, &nested).any(|other| other.as_str() != room.as_str()) {
@@ -53,7 +54,7 @@ pub(super) async fn erase(
     }
 }
 
-/// How many of the next rooms may share a step.
+/// How many of `rooms`, counted from the first, may be erased together before the erasure pauses.
 fn step_size(database: &Database, rooms: &[RoomKey]) -> usize {
     let mut items = 0;
     let fitting = rooms.iter().take_while(|room| {
@@ -99,11 +100,14 @@ async fn erase_room(
     Ok(())
 }
 
-/// An endpoint that takes only deletions gets a gap, which also takes space in its backlog.
+/// The event types whose webhook endpoints the erasure must not overload. An endpoint that
+/// subscribes only to deletions receives a `gap` event for an erased room, which takes space in its
+/// backlog too.
 const EVENTS: &[EventType] =
     &[EventType::RoomErased, EventType::MessageDeleted, EventType::StateChanged];
-/// The rooms of a step if they are large. Each call may then remove thousands of items.
+/// The number of rooms that may be erased together even if they are large. Erasing each of them may
+/// then remove thousands of messages and state entries.
 const MIN_STEP_ROOMS: usize = 8;
-/// A step takes further rooms up to this many messages and entries, which delay other writes by a
-/// few milliseconds.
+/// Beyond `MIN_STEP_ROOMS`, rooms are erased together only up to this total of messages and state
+/// entries. Removing that many delays other writes by a few milliseconds.
 const STEP_CONTENTS: usize = 2048;

@@ -114,7 +114,7 @@ impl<'a> Queue<'a> {
         Ok(())
     }
 
-    /// Repeats the calls of a step until all of its targets are gone.
+    /// Deletes one group of messages and reactions, and retries until all of them are gone.
     async fn complete(&mut self, mut step: Vec<Target>) -> Result<(), String> {
         assert!(!self.tally.is_dry_run(), "a dry run deletes nothing");
         let mut backoff = Backoff::start();

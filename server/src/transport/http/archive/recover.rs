@@ -1,5 +1,6 @@
-//! `POST /archive/recover`: rebuilds lost archived objects from the copies in the archive folders
-//! that the cluster used earlier.
+//! `POST /archive/recover`: rebuilds archived objects that are missing or corrupt. A cluster writes
+//! its objects under one name prefix (folder) of the storage at a time, and the folders that it
+//! used earlier may still hold copies of the data.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -21,8 +22,8 @@ use crate::transport::http::error::ApiError;
 use crate::transport::http::exchange::{Exchange, Operator};
 use crate::transport::http::query::Query;
 
-/// Streams lines of JSON, as `POST /archive/verify` does. The line of each lost object also has the
-/// `result` of its recovery.
+/// Streams lines of JSON, as `POST /archive/verify` does. The line of each missing or corrupt
+/// archived object also has the `result` of its recovery.
 pub(in crate::transport::http) async fn recover(
     Operator(operator): Operator,
     exchange: Exchange,
@@ -65,7 +66,8 @@ pub(in crate::transport::http) async fn recover(
     }))
 }
 
-/// Recovers the lost objects, sends a line for each, and returns the summary line.
+/// Recovers the archived objects that are missing or corrupt, sends a line of JSON for each, and
+/// returns the summary line.
 async fn run(recoverer: &Recoverer<'_>, parts: &Parts) -> Result<Value, String> {
     let database = recoverer.service.backend.state().database.clone();
     let mut lost = recoverer.lost(&database).await?;
