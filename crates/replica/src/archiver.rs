@@ -80,7 +80,7 @@ pub struct Archiver {
     access: Access,
     canaries: Canaries,
     jobs: BTreeMap<Key, Job>,
-    /// The rooms whose last job failed, and when they may be tried again.
+    /// The rooms whose last archiver job failed, each with the time at which it may get a new job.
     resting: BTreeMap<Key, u64>,
     /// The objects that were missing, corrupt or unreadable, and when they may be read again.
     damaged: BTreeMap<ObjectId, u64>,
@@ -191,7 +191,8 @@ pub enum Notice {
     /// The backup just stored does not count as completed, because the folder has another one with
     /// a higher log index, which a restore would choose instead.
     BackupOutranked,
-    /// This backup's list of objects was missing or damaged, and has been derived from its parts.
+    /// This backup's list of the archived objects that it needs was missing or damaged. The
+    /// archiver has rebuilt the list by reading the backup itself.
     ListRebuilt(Seal),
     /// This backup's list of archived objects is unreadable, and so are the parts from which the
     /// list could be rebuilt. Sweeps delete nothing, because the backup might need any object.
@@ -252,8 +253,8 @@ enum Owner {
 }
 
 impl Archiver {
-    /// Creates the archiver of one term. `seed` must be random, because the names of objects derive
-    /// from it.
+    /// Creates the archiver for one term of this server as leader or coordinator. `seed` must be
+    /// random, because the names of new objects derive from it.
     #[must_use]
     pub fn new(seed: u64, erase_within: Duration) -> Self {
         Self {
@@ -437,8 +438,9 @@ impl Archiver {
             }
             Access::Confirmed { .. } => true,
             Access::Checking { .. } => return false,
-            // The archive was turned off, so it holds only garbage, and this server may have no
-            // storage configured. One attempt per sweep period is enough.
+            // The cluster no longer needs its archive, so the storage holds only garbage, and this
+            // server may have no storage configured. After a failure to reach the storage, the
+            // archiver therefore waits as long as between two sweeps (deletions of that garbage).
             Access::Unknown { retry_at_ms, has_failed: true } if !self.needs_storage(view) => {
                 retry_at_ms.saturating_add(self.period_ms) <= self.now_ms
             }
@@ -508,7 +510,8 @@ impl Archiver {
         self.now_ms.saturating_add(delay_ms)
     }
 
-    /// A new name in the current folder and round.
+    /// Generates the name of a new archived object, from the cluster's storage folder, the current
+    /// sweep number (round) and a random number.
     fn next_id(&mut self) -> ObjectId {
         let Place { folder, round } = self.place.expect("work starts only once there is a folder");
         let id = ObjectId { folder, round, number: self.next_random() };
@@ -529,5 +532,5 @@ const RETRY_MS: u64 = 250;
 /// How long the archiver trusts the storage after reading the object that identifies it (the
 /// proof), before it reads that object again.
 const MARKER_MS: u64 = 10_000;
-/// The most notices that wait for the driver.
+/// The most events for the server logs (notices) that are queued until the driver polls them.
 const NOTICES: usize = 64;

@@ -96,7 +96,8 @@ impl Clock {
         })
     }
 
-    /// The servers in contact whose clocks are off, in the order of their ids.
+    /// The servers whose wall clocks are far from the agreed time, among this one and those that it
+    /// has clock readings from. They are sorted by id.
     #[must_use]
     pub fn skews(&self) -> &[Skew] {
         &self.skews
@@ -135,7 +136,8 @@ impl Clock {
         self.date()?.expiry_ms
     }
 
-    /// This server's own clocks.
+    /// The reading of this server's clocks that it sends to the other servers. `None` until the
+    /// driver has supplied the wall clock.
     pub(crate) fn offsets(&self) -> Option<Offsets> {
         self.own.map(|own| own.offsets())
     }
@@ -191,10 +193,12 @@ impl Clock {
         bounds
     }
 
-    /// Narrows the range of plausible times to the *proven* clocks, if the clocks disagree.
+    /// If the servers' clocks disagree, narrows the range of plausible times to those of the
+    /// *proven* clocks. A clock is proven once another server has agreed with it, or it has been in
+    /// use for minutes. A server that starts with a wrong clock thus cannot unsettle the rest.
     ///
-    /// If they agree, this server's clock becomes proven: at once if another server is in contact,
-    /// or else once `SETTLING_TIME` has passed since the first agreement.
+    /// If the clocks agree, this server's clock becomes proven: at once if another server is in
+    /// contact, or else once `SETTLING_TIME` has passed since the first agreement.
     fn prove_or_narrow(&mut self, bounds: Bounds, survey: &Survey, own: &mut Steady) -> Bounds {
         if !bounds.earliest.is_near(bounds.latest) {
             return survey.proven_within(bounds, own.offsets()).unwrap_or(bounds);
@@ -219,7 +223,8 @@ impl Date {
     }
 }
 
-/// The first format in which servers exchange readings, and expiry allows for misdated data.
+/// The first format in which servers exchange clock readings, and in which the expiry of data
+/// allows for timestamps from a wrong clock.
 pub(crate) const SINCE: Format = Format(8);
 /// How often a driver must supply the wall clock. With long gaps between readings, one lasting jump
 /// of the clock could not be told from two short ones with the right time in between.

@@ -75,7 +75,7 @@ pub struct Gateway {
     /// Entries read from the log but not yet applied.
     entries: VecDeque<(Position, Entry)>,
     applying: Option<Applying>,
-    /// How much the current round of work may still apply, before other input is handled.
+    /// How much more of the log the gateway may apply before it pauses to handle other input.
     budget: Budget,
     links: Links,
     queue: Queue,
@@ -276,8 +276,9 @@ impl Gateway {
         }
         self.outputs.extend(lost.notice.map(Output::Client));
 
-        // While reading is paused, the wait for an append does not advance, because the store's
-        // confirmation may be among the unread input.
+        // The gateway gives up its lease if the log store takes too long to confirm an append. Time
+        // in which the gateway has paused reading does not count, because the confirmation may be
+        // among the unread input.
         let waited = if self.is_behind() && self.is_backlog_full() { Duration::ZERO } else { ran };
         if self.queue.advance_wait(waited) >= self.config.cutoff || lost.is_silent {
             self.give_up_lease();
@@ -392,7 +393,8 @@ impl Gateway {
         !self.has_diverged && (self.applying.is_some() || !self.entries.is_empty())
     }
 
-    /// Applies received log entries, until this round's budget is used up.
+    /// Applies received log entries, but only as many as `budget` allows before other input must be
+    /// handled.
     fn apply_some(&mut self) {
         let continues_entry = self.applying.is_some();
         while !self.budget.is_spent() && !self.has_stopped && !self.has_diverged {

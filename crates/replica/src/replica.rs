@@ -192,17 +192,21 @@ pub struct Replica {
     applied: Index,
     /// The last entry known to be committed.
     committed: Index,
-    /// How much the current round of work may still apply, before other input is handled.
+    /// How much more of the log this server may apply before it pauses to handle other input.
     budget: Budget,
-    /// The bytes of unapplied entries after the last round that kept up with the log. A start or a
-    /// log transfer sets it to `u64::MAX`, so that the replay does not hold back other input.
+    /// The bytes of log entries that were still unapplied when applying last kept up with the log.
+    /// While the backlog is larger, the driver applies more entries before it takes new input.
+    ///
+    /// A start or a log transfer sets it to `u64::MAX`, so that replaying the log does not hold
+    /// back other input.
     unapplied_bytes: u64,
     /// Why the server stops, until the committed entries are applied and [`Output::Stop`] follows.
     stopping: Option<StopReason>,
     links: Links,
     writes: Writes,
     caller: Caller,
-    /// The session attachments, present while this server leads.
+    /// The leader's record of which servers each client is connected to. `None` unless this server
+    /// leads.
     leading: Option<Attached>,
     /// The expiry timers, which run while this server leads.
     timers: Timers,
@@ -222,9 +226,11 @@ pub struct Replica {
     next_maintenance: Instant,
     /// The deadlines of requests and reads, in time order.
     deadlines: VecDeque<(Instant, Waiter)>,
-    /// Pending reads, each with its read point once that is known.
+    /// The pending reads. Each has its *read point* once that is known: the log index that this
+    /// server must apply before it answers the read.
     reads: BTreeMap<ReadId, Option<Index>>,
-    /// The reads whose read point is known, in the order in which applying the log reaches them.
+    /// The pending reads that only wait for this server to apply the log up to a known index,
+    /// sorted by that index.
     readable: BTreeSet<(Index, ReadId)>,
     outputs: VecDeque<Output>,
     /// A reused buffer for the effects of the command that is being applied.
@@ -535,7 +541,7 @@ impl Replica {
         }
     }
 
-    /// Renews the budget for the next round of applying entries.
+    /// Resets the limit on how many committed entries are applied before other input is handled.
     fn end_round(&mut self) {
         // Let each round apply at least a fixed fraction of the committed but unapplied entries, so
         // that a large backlog of small entries takes few rounds.
@@ -583,8 +589,8 @@ impl Replica {
                 // disk, so schedule their erasure.
                 if matches!(record, Record::Adopt(_)) {
                     self.compactor.erasure.arm(self.now);
-                    // The transferred log is replayed as after a start, without holding back other
-                    // input.
+                    // A log that was received from another server is replayed like the server's own
+                    // log at startup. That backlog must not make the driver hold back other input.
                     self.unapplied_bytes = u64::MAX;
                 }
                 self.outputs.push_back(Output::Store(record));

@@ -56,8 +56,9 @@ impl fmt::Debug for Capture {
 pub(super) struct Backups {
     /// `None` if backups are off.
     pub(super) every_ms: Option<u64>,
-    /// Whether the last sweep found a completed backup in the folder. If so, sweeps keep the
-    /// objects that the backup may need, even if backups are not configured on this server.
+    /// Whether the last sweep (the deletion of unreferenced objects) found a completed backup in
+    /// the storage folder. If so, sweeps keep the objects that the backup may need, even if backups
+    /// are not configured on this server.
     pub(super) is_any_sealed: bool,
     /// The folder of the running or last backup.
     folder: Option<Folder>,
@@ -69,7 +70,7 @@ pub(super) struct Backups {
     is_in_flight: bool,
     retry_at_ms: u64,
     garbage: Garbage,
-    /// The last backup that this term has begun, unless it was abandoned.
+    /// The last backup that this archiver has begun, unless it abandoned the upload.
     pub(super) begun: Option<BackupId>,
     /// The last backup that this archiver has completed. At `expires_at_ms`, a new one is stored
     /// even if the state has not changed.
@@ -97,8 +98,8 @@ enum Garbage {
     #[default]
     Released,
     Needed,
-    /// The running backup began after the sweep, so the marked objects may be deleted once that
-    /// backup completes.
+    /// The running backup began after a sweep marked unreferenced objects for deletion, so it
+    /// cannot refer to them. They may be deleted once that backup completes.
     Releasing,
 }
 
@@ -244,7 +245,8 @@ impl Archiver {
         self.owners.retain(|_, owner| !matches!(owner, Owner::Backup));
     }
 
-    /// Starts the next request of a backup. The storage must be current.
+    /// Starts the next storage request of a backup, if one is due. The caller must have verified
+    /// that this server's storage is the cluster's, and not an outdated copy.
     pub(super) fn back_up(&mut self, view: View<'_>, folder: Folder) {
         let backups = &mut self.backups;
         let Some(every_ms) = backups.every_ms else { return };

@@ -63,7 +63,8 @@ pub(super) struct Canaries {
     ended_at_ms: u64,
     /// The pause after the last attempt, if it failed.
     retry_ms: Option<u64>,
-    /// Since when the archiver has waited for its storage or for a confirmation.
+    /// Since when the archiver has been waiting, either for its storage to become usable or for a
+    /// new test object (canary) to be confirmed as readable. After too long, it counts as stalled.
     waits_since_ms: Option<u64>,
     /// Whether the last read of the object that identifies the right storage (the proof) was
     /// answered with "not found", rather than succeeding or failing otherwise.
@@ -80,8 +81,8 @@ struct Run {
     folder: Folder,
     first: u32,
     count: u32,
-    /// The number of canaries that had begun when a backup or the pruner last asked for a new one.
-    /// Only a later canary satisfies that request.
+    /// How many test objects (canaries) this archiver had begun when a backup, or the deletion of
+    /// old backups, last requested a new one. Only a later canary satisfies that request.
     outdated: u32,
 }
 
@@ -266,7 +267,9 @@ impl Archiver {
         Stage::Idle
     }
 
-    /// Logs whether the archiver is stalled, and gives up its role if another server may do better.
+    /// Records in the replicated log whether the archiver is stalled, that is whether it has waited
+    /// too long for its storage to pass a test. If another running server may have working storage,
+    /// this server resigns as leader or coordinator instead.
     pub(super) fn watch_canaries(&mut self, view: View<'_>, may_work: bool) {
         let head = view.head();
         let now_ms = self.now_ms;
@@ -324,20 +327,23 @@ impl Archiver {
 }
 
 impl Canaries {
-    /// Asks for a canary that begins after now.
+    /// Requests a new test of the storage. A test object (canary) that was begun before this call
+    /// does not satisfy the request.
     pub(super) const fn renew(&mut self) {
         if let Some(run) = &mut self.run {
             run.outdated = run.count;
         }
     }
 
-    /// Whether a canary that began after the last [`Self::renew`] is confirmed.
+    /// Whether a test object (canary) that was begun after the last [`Self::renew`] has been
+    /// confirmed as readable.
     pub(super) fn is_renewed(&self, proof: &Proof) -> bool {
         let Some((run, id)) = self.run.zip(proof.confirmed) else { return false };
         (run.outdated..run.count).contains(&(id.number as u32).wrapping_sub(run.first))
     }
 
-    /// Whether the last logged canary is this archiver's.
+    /// Whether this archiver made the newest test object (canary) in the replicated log. If not,
+    /// another server's archiver may have taken over.
     pub(super) fn is_latest(&self, proof: &Proof) -> bool {
         proof.latest.is_some_and(|id| self.has_made(id))
     }
@@ -357,7 +363,8 @@ const INTERVAL_MS: u64 = 60_000;
 /// applies instead while a server that is up, and may have storage, has not voted.
 const VOTE_MS: u64 = 2000;
 const SLOW_VOTE_MS: u64 = 10_000;
-/// How long the archiver waits for a confirmation before it counts as stalled.
+/// How long the archiver waits for a new test object (canary) to be confirmed as readable, before
+/// it counts as stalled.
 const CONFIRMATION_TIMEOUT_MS: u64 = 15_000;
 /// Replaces [`CONFIRMATION_TIMEOUT_MS`] if the storage responds but lacks the object that
 /// identifies it (the proof).

@@ -42,7 +42,8 @@ struct Source {
     messages: Option<Arc<Timelines>>,
 }
 
-/// The positions of the segments to replace, and the layout of the result.
+/// Which of a room's segments (archived objects with messages) a rewrite replaces, and how it
+/// divides their messages into new segments.
 pub(super) struct Choice {
     pub(super) range: Range<usize>,
     pub(super) layout: Layout,
@@ -60,7 +61,8 @@ pub(super) struct NewObject {
     pub(super) bytes: Vec<u8>,
 }
 
-/// The oldest messages of a timeline that are beyond its limits.
+/// Describes which of a room's oldest public or direct messages must be evicted, because they
+/// exceed the room's size limit or age limit.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Excess {
     pub(super) bytes: usize,
@@ -148,7 +150,8 @@ impl Draft {
         self.sources.iter().filter(|source| source.messages.is_none()).map(|source| &source.segment)
     }
 
-    /// The approximate memory that the draft needs.
+    /// The approximate memory that this rewrite needs, in bytes: the archived messages that it
+    /// reads, plus those that it copies from memory.
     pub(super) fn bytes(&self) -> usize {
         let read: usize = self.sources.iter().map(|source| source.segment.bytes()).sum();
         read + self.step.copied.iter().map(|copied| copied.bytes).sum::<usize>()
@@ -203,8 +206,8 @@ impl Draft {
         Upload { objects, call: Op::Segments(self.step.into()).into() }
     }
 
-    /// Whether the new segments and the `removed` bytes add up to the messages that were read and
-    /// copied.
+    /// Whether the rewrite has lost no message by accident. The bytes of the new segments plus the
+    /// evicted bytes (`removed`) must equal those read from the archive and copied from memory.
     fn keeps_all_but(&self, removed: PerTimeline<usize>) -> bool {
         let read = self.sources.iter().filter_map(|source| source.messages.as_deref());
         let messages = read.chain([&self.copied]).flat_map(Timelines::iter).flatten();
@@ -244,7 +247,8 @@ impl Draft {
 }
 
 impl Excess {
-    /// Whether a message is beyond a limit, once `removed` bytes of older ones are gone.
+    /// Whether the message `stored` must be evicted: it has expired, or the room still exceeds its
+    /// size limit after `removed` bytes of older messages have been evicted.
     fn has(self, removed: usize, stored: &StoredMessage) -> bool {
         removed < self.bytes || stored.stored_at_ms() < self.before_ms
     }
@@ -293,5 +297,6 @@ fn split(
 /// The upper limit on the size at which a segment is full, in bytes as the message limits count
 /// them.
 const SEGMENT_BYTES: usize = 1 << 20;
-/// The most segments that one step removes, and the most that it adds.
+/// The most segments (archived objects with messages) that one log entry removes from a room, and
+/// the most that it adds.
 pub(super) const PIECES: usize = 64;

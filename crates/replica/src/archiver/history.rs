@@ -16,7 +16,8 @@ use crate::directory::timeline::Timeline::{Direct, Public};
 use crate::directory::timeline::{MessageId, PerTimeline, Timeline};
 use crate::fault::{Fault, planted};
 
-/// One room's segments in a published state.
+/// A view of one room's segments (archived objects with messages), from which the archiver plans
+/// the room's next job.
 #[derive(Clone, Copy)]
 pub(super) struct History<'a> {
     pub(super) view: View<'a>,
@@ -52,8 +53,9 @@ pub(super) struct Visit {
 }
 
 impl Visit {
-    /// The visit's state after it has started a job: the room's next turn goes to a flush.
-    /// `has_cut` says whether that job applies the retention limits.
+    /// Records that this series of maintenance jobs (visit) has started a job. Its next job must
+    /// first let the room move messages from memory to the archive (a flush). `has_cut` is whether
+    /// the started job evicts messages to apply the retention limits.
     pub(super) const fn after_job(self, has_cut: bool) -> Self {
         Self { has_turn: false, has_cut, ..self }
     }
@@ -79,8 +81,8 @@ impl<'a> History<'a> {
         }
     }
 
-    /// The room's oldest messages in memory up to the revision `through`, as many as one flush
-    /// takes.
+    /// The room's oldest messages in memory up to the revision `through`, limited to as many as one
+    /// job may move to the archive.
     pub(super) fn flushed(self, through: Revision) -> Vec<&'a Arc<StoredMessage>> {
         let mut moved = self.view.oldest_messages(self.room, through);
         let most = self.closing_bytes() * PIECES / 2;
@@ -197,8 +199,10 @@ impl<'a> History<'a> {
         (count > 0).then_some(Choice { range: start..start + count, layout: Layout::Drop })
     }
 
-    /// Whether the newest of the `dropped` segments has expired at `at_ms`, or the room is still at
-    /// its size limit without them, in each timeline.
+    /// Whether the retention limits allow evicting every message in the segments `dropped`.
+    ///
+    /// This must hold for public and for direct messages separately: either the newest of them has
+    /// expired at `at_ms`, or the room's remaining ones still reach its size limit.
     fn may_drop(self, dropped: &[Arc<Stub>], at_ms: u64) -> bool {
         let rule = self.view.rule_of(self.room);
         Timeline::ALL.into_iter().all(|timeline| {
@@ -277,7 +281,9 @@ impl<'a> History<'a> {
     fn excess(self, visit: &Visit) -> PerTimeline<Excess> {
         let rule = self.view.rule_of(self.room);
         let archived = self.view.patched_bytes(self.room, None);
-        // Messages may have been deleted or flushed since the visit began.
+        // Count the messages in memory at their present size or at their size when this series of
+        // jobs (visit) began, whichever is smaller. Some may have been deleted or archived since,
+        // and counting those would evict too much.
         let in_memory = self.view.message_bytes(self.room);
         PerTimeline::from_fn(|timeline| Excess {
             bytes: (archived[timeline] + in_memory[timeline].min(visit.in_memory[timeline]))

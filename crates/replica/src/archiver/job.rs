@@ -83,7 +83,8 @@ enum Stage {
     Settling(u64),
 }
 
-/// What becomes of a fetched object.
+/// Why a job fetches an archived object: to load it into memory, to copy it to the cluster's
+/// current storage folder, or to rewrite its messages.
 #[derive(Debug)]
 enum Purpose {
     Load,
@@ -449,7 +450,8 @@ const SETTLE_MS: u64 = 500;
 /// How long the archiver leaves a room alone after its second conflict in a row: a write changed
 /// the room during the upload, or the log refused to pause the room's writes.
 const CONTENDED_MS: u64 = 10_000;
-/// How long a job's read may hold up other work.
+/// How long a job may wait for an archived object before the read counts as stalled. Other work
+/// then stops waiting for that job.
 const FETCH_MS: u64 = 1000;
 /// The pause before a missing or corrupt object is fetched again, and the longest for an unreadable
 /// one.

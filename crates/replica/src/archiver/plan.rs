@@ -17,7 +17,7 @@ use crate::{Rule, Rules};
 
 #[derive(Debug, Default)]
 pub(super) struct Planner {
-    /// The rooms whose state is archived next, by the prefix of their rule.
+    /// For each room rule's prefix, the rooms whose state is next to be moved to the archive.
     candidates: BTreeMap<Option<String>, Candidates>,
     /// The progress of each running load (of an archived object back into memory) at the last
     /// check. The archiver takes over a load that has not advanced since.
@@ -33,7 +33,8 @@ pub(super) struct Planner {
     /// The last room that was offered a job from `visits`. The next pass starts after it, so that
     /// the rooms take turns.
     visited: Option<RoomKey>,
-    /// The rules and the folder that the last scan started with.
+    /// The room rules and the storage folder as they were when the last scan of all archived rooms
+    /// began. A change to either causes a new scan.
     rules: Rules,
     folder: Option<Folder>,
     /// The expiry time and name of the last room that `load_expiring` examined. The next call
@@ -358,8 +359,9 @@ impl Archiver {
         }
     }
 
-    /// Loads a room's `newest` object if its archive was turned off and the object fits. Otherwise
-    /// copies `other` to the current folder, if it is in an old one.
+    /// Loads the room's `newest` archived object into memory, if the room's archive was turned off
+    /// and the object fits. Otherwise copies the object `other` to the cluster's current storage
+    /// folder, if it is still in a folder that the cluster used earlier, as before a restore.
     fn relocate(&mut self, view: View<'_>, newest: Option<Archived>, other: Option<Archived>) {
         let is_wanted = |it: &Archived| {
             !view.rule_of(&it.room).is_archived() && self.fill_after(view, it).excess() == 0
@@ -401,7 +403,8 @@ impl Archiver {
         true
     }
 
-    /// How full an object's budget is after its load and the running ones.
+    /// How full the memory budget of this archived object will be, once the object and those that
+    /// running jobs are loading have arrived in memory.
     fn fill_after(&self, view: View<'_>, archived: &Archived) -> Fill {
         let rule = view.rule_of(&archived.room);
         let Fill { used, limit } = view.fill(rule, archived.kind);
@@ -472,12 +475,13 @@ const TAKEOVER_JOBS: usize = 64;
 /// No further maintenance job starts while the running ones hold this many bytes. The same applies
 /// to archiving.
 const JOB_BYTES: usize = 16 << 20;
-/// The most rooms that one ranking keeps.
+/// The most rooms that are remembered as the next ones to archive, each time that a budget's rooms
+/// are ranked.
 const CANDIDATES: usize = 4096;
 /// The pause between two rankings of a budget's rooms is at least one millisecond for every this
 /// many rooms in memory.
 const RANKED_PER_MS: usize = 200;
-/// The most stubs that one poll visits.
+/// The most archived rooms that the periodic scan examines in one poll of the archiver.
 const SCANNED_AT_ONCE: usize = 4096;
 /// The most rooms that may be queued for a rewrite because their edits of archived messages
 /// (patches) take too much memory.
@@ -490,7 +494,8 @@ const VISITS: usize = 16_384;
 const FLUSH_VISITS: usize = 256;
 /// The most queued rooms that one pass of `continue_visits` offers a job.
 const VISITED_AT_ONCE: usize = 256;
-/// How long a load may stall before the archiver takes it over.
+/// The interval at which the archiver checks the running loads of archived objects into memory. It
+/// takes over a load that has made no progress since the previous check.
 const CHECK_MS: u64 = 1000;
 /// State in which something expires within this time is archived last, because it must soon be
 /// loaded again.

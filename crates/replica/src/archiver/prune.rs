@@ -70,7 +70,8 @@ impl Pruner {
 }
 
 impl Archiver {
-    /// Starts the next request. The storage must be current.
+    /// Starts the next storage request for deleting old backups. The caller must have verified that
+    /// this server's storage is the cluster's, and not an outdated copy.
     pub(super) fn prune(&mut self, view: View<'_>, folder: Folder) {
         let proof = &view.head().proof;
         // A newly confirmed canary shows that no other archiver is still uploading the incomplete
@@ -135,8 +136,9 @@ impl Archiver {
     }
 
     fn delete_next(&mut self, folder: Folder, mut files: Vec<File>) -> Stage {
-        // After a failed deletion, a backup may remain, and it still needs its list of objects and
-        // its retention records. So only parts and seals are deleted from then on.
+        // After a failed deletion, an old backup may remain in the storage. It then still needs its
+        // list of archived objects, and the files that record how long it is kept. So from then on,
+        // only the backups' data (parts) and completion markers (seals) are deleted.
         if self.pruner.is_failing {
             files.retain(|file| file.is_backup());
         }
@@ -179,8 +181,11 @@ impl Archiver {
     }
 }
 
-/// The retention records that can be deleted. The newest record stays, and so do the first two from
-/// each `remaining` backup on: its own and its successor's, which decide how long it is kept.
+/// The retention records that can be deleted. Such a record is a file that is stored with a backup,
+/// and states how long replaced backups are kept.
+///
+/// The newest record stays. So do, for each `remaining` backup, its own record and the next one,
+/// because those two decide how long that backup is kept.
 fn unneeded_records(catalog: &Catalog, remaining: impl Iterator<Item = BackupId>) -> Vec<File> {
     let records = catalog.records();
     let mut unneeded = records.clone();

@@ -78,7 +78,8 @@ enum Stage {
         rest: Vec<ObjectId>,
         in_flight: usize,
         has_failed: bool,
-        /// Whether the sweep was allowed to delete.
+        /// Whether the sweep was allowed to delete objects. An archiver's first sweep is not, nor
+        /// is one that began too soon after the archiver's start.
         deletes: bool,
     },
 }
@@ -276,7 +277,8 @@ impl Archiver {
         self.begin_deleting(garbage)
     }
 
-    /// Takes the next step of the search for objects that kept backups name (A27).
+    /// Takes the next step in finding out which of the objects marked for deletion are still needed
+    /// by a retained backup, and so must stay (A27).
     fn spare(&mut self, folder: Folder, garbage: Garbage, mut sparing: Box<Sparing>) -> Stage {
         match self.poll_sparing(&mut sparing) {
             None => Stage::Sparing(garbage, sparing),
@@ -369,7 +371,8 @@ fn closing_canary(folder: Folder) -> String {
 
 /// How long a sweep waits for running jobs.
 const DRAIN_MS: u64 = 10_000;
-/// The least time between the first two sweeps of a term, unless the period is shorter.
+/// The least time between a new archiver's first two sweeps for unreferenced objects, unless the
+/// regular interval between sweeps is shorter.
 const SECOND_SWEEP_MS: u64 = 60_000;
 /// The pause between two attempts to shorten a backup's suspension of sweeps. It gives the
 /// published state time to show the result of the first.

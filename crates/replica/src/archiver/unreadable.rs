@@ -25,7 +25,8 @@ pub(super) struct Unreadable {
 }
 
 impl Unreadable {
-    /// The factor for the waits that concern this object. It doubles with each failure.
+    /// The factor by which the read timeout and the retry pause of this archived object are
+    /// multiplied. It doubles with each failure to read the object.
     pub(super) fn backoff(&self, id: ObjectId) -> u64 {
         1 << self.failures.get(&id).copied().unwrap_or(0)
     }
@@ -124,9 +125,10 @@ impl Archiver {
 /// The pause after another failed read of an object that is flagged as unreadable, and between two
 /// searches for such objects.
 const RECHECK_MS: u64 = 1000;
-/// The most stubs that one poll searches.
+/// The most records of archived objects (stubs) that one poll of the archiver examines, in its
+/// search for those that are flagged as unreadable.
 const SEARCHED_AT_ONCE: usize = 1024;
 /// The most objects whose failures are counted.
 const REMEMBERED: usize = 16_384;
-/// How often a wait doubles at most.
+/// The most times that an archived object's read timeout and retry pause double after failed reads.
 const DOUBLINGS: u32 = 7;

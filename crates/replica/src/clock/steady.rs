@@ -69,7 +69,8 @@ impl Steady {
     }
 }
 
-/// The anchor moves by at most `SLEW_MS` in this time: 1%, the tolerated difference between clock
+/// The reference time against which jumps of the wall clock are detected (the anchor) follows that
+/// clock by at most `SLEW_MS` in this interval. That is 1%, the tolerated difference between clock
 /// rates.
 const SLEW_INTERVAL: Duration = Duration::from_secs(1);
 const SLEW_MS: i64 = 10;

@@ -15,7 +15,7 @@ use crate::clock::{Clock, Offsets, Reading, Survey, Witness};
 #[derive(Clone, Debug, Default)]
 pub(super) struct Clocks {
     clock: Clock,
-    /// The reading that all peers were last sent.
+    /// This server's clock reading as it was last sent to all peers.
     reported: Option<Offsets>,
     reported_at: Instant,
 }

@@ -162,8 +162,8 @@ impl Consensus {
         self.store(Record::Append { first: Index(1), entries });
     }
 
-    /// Appends an entry that makes `node` a voter, once it has persisted this leader's starting log
-    /// (R27).
+    /// Appends an entry that makes `node` a voter, once that server has persisted the log with
+    /// which this leader began its epoch (R27).
     pub(super) fn admit(&mut self, node: NodeId) {
         let Some(peer) = self.peers.get(&node) else { return };
         let Some(boot) = peer.hello.as_ref().map(|hello| hello.boot) else { return };

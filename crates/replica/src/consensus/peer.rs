@@ -406,7 +406,8 @@ impl Consensus {
         let Some(peer) = self.peers.get_mut(&node) else { return };
         peer.sent = self.now;
 
-        // The number is a placeholder, which `poll_output` replaces.
+        // The message's sequence number on the connection is a placeholder here. `poll_output`
+        // assigns the real one.
         let frame = Frame { number: 0, message };
         self.outputs.push_back(Output::Send { peer: node, link: peer.link, frame });
     }

@@ -66,7 +66,7 @@ pub(crate) struct Fill {
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Growth {
     pub(super) removed: usize,
-    /// The part of `removed` that the commit's subject held.
+    /// The part of `removed` that had counted toward the share of the committing token subject.
     pub(super) removed_own: usize,
     pub(super) added: usize,
     /// The position, within the commit, of the last change that makes an entry larger.
@@ -99,7 +99,7 @@ pub(super) struct Budget {
 pub(super) struct Share {
     /// The bytes in memory.
     pub(super) held: usize,
-    /// The bytes that count against `archive_bytes`.
+    /// The bytes that the subject's state counts against the archive's size limit, `archive_bytes`.
     pub(super) archived: usize,
 }
 

@@ -197,7 +197,8 @@ impl Database {
         current.is_some_and(|it| !it.is_loading() && !self.has_space_for(&it))
     }
 
-    /// A summary of the archive. This visits no stubs.
+    /// A summary of the archive for operators. It is computed from running totals, so its cost does
+    /// not grow with the number of archived objects.
     #[must_use]
     pub fn archive_status(&self) -> Status {
         let Head { folder, round, round_at_ms, ref old_folders, ref backup_dates, .. } =
@@ -314,7 +315,8 @@ impl Database {
         self.messages().needs_fold(segment.room.history(), &segment.stub)
     }
 
-    /// The object that a read of a room's state needs. Without it, the room reads as empty.
+    /// The archived object that holds a room's state, if the state is archived. A read must fetch
+    /// and attach that object first, or it would find the room empty.
     #[must_use]
     pub fn archived_state(&self, room: &RoomName) -> Option<Archived> {
         let stub = self.state().stub(room.as_str()).filter(|_| !planted(Fault::StubReadsAsEmpty));
@@ -515,7 +517,8 @@ impl Directory {
 }
 
 impl Archive {
-    /// Drops the dates of [`Directory::taken_at`] if the log's format cannot store them.
+    /// Drops the backup times that [`Directory::taken_at`] has recorded for the archive's folders,
+    /// if the log format `format` is too old to store them.
     pub(super) fn limit_to(&mut self, format: Format) {
         if format < Format(9) {
             Arc::make_mut(&mut self.head).backup_dates.clear();

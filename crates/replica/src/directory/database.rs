@@ -205,8 +205,8 @@ impl Database {
 
     /// A clone to publish to readers, without the indexes that only the eviction of messages needs.
     ///
-    /// The indexes that the archiver reads stay. If the clone shared the others, the next write
-    /// would have to copy them.
+    /// If the clone shared those indexes, the next write would have to copy them before changing
+    /// them. The indexes that the archiver reads are kept.
     #[must_use]
     pub fn for_readers(&self) -> Self {
         let mut database = self.clone();

@@ -30,8 +30,8 @@ impl Database {
         self.purpose == Some(Purpose::Rehearsal)
     }
 
-    /// Whether this cluster incarnation was restored to replace the original, and has not opened
-    /// its outbox yet.
+    /// Whether this cluster was restored to replace the original, and has yet to take over relaying
+    /// writes from the original's PostgreSQL outbox.
     #[must_use]
     pub fn takes_over(&self) -> bool {
         self.purpose == Some(Purpose::TakeOver)

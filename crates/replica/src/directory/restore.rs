@@ -18,7 +18,8 @@ impl Directory {
         Self { loading: Some(Box::default()), ..Self::new(first, bounds) }
     }
 
-    /// Raises the revision of a backup, so that the restored cluster starts that much higher.
+    /// Raises a backup's revision by `count`, so that a cluster restored from it skips that many
+    /// revisions.
     #[must_use]
     pub const fn skipping_revisions(mut self, count: u64) -> Self {
         self.database.set_revision(Revision(self.revision().0.saturating_add(count)));

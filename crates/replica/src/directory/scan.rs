@@ -137,7 +137,8 @@ impl Database {
             || *kind == Kind::Messages && self.messages().is_patched(room.history(), stub)
     }
 
-    /// The parts with the messages of one room, or with one subject's notifications.
+    /// Divides the messages of one room, or one subject's notifications, into the units of a scan:
+    /// archived objects, and bounded groups of messages in memory.
     pub fn scan_messages<'a>(&'a self, key: &'a RoomKey) -> impl Iterator<Item = Part> + use<'a> {
         let next = self.messages().rooms_from(Included(key.history())).next();
         next.filter(|room| *room.key == *key.history()).into_iter().flat_map(move |room| {
@@ -183,8 +184,9 @@ impl Database {
         first.is_some_and(|room| keys.contains(room.history()))
     }
 
-    /// Selects the items of a part of this state's scan. `bytes` is the content of its object, if
-    /// it has one.
+    /// Returns the items that `filter` selects from `part`, which must come from a scan of this
+    /// same state. If `part` stands for an archived object, `bytes` is that object's fetched
+    /// content.
     ///
     /// # Errors
     /// The bytes are not those of the part's object.
@@ -288,7 +290,8 @@ impl fmt::Display for Place {
 }
 
 impl Part {
-    /// The object that [`Database::read_part`] needs.
+    /// The archived object that the caller must fetch for [`Database::read_part`], or `None` if
+    /// this part of the scan is in memory.
     #[must_use]
     pub const fn object(&self) -> Option<&Archived> {
         match &self.source {
@@ -308,7 +311,8 @@ impl Source {
     }
 }
 
-/// What a filter finds in one part.
+/// Collects the items that a filter selects from one archived object, or from one group of items in
+/// memory.
 struct Selection<'a> {
     filter: &'a Filter,
     items: Vec<Item>,

@@ -145,8 +145,8 @@ enum Item {
     /// total bytes sent, and the room rules. Omitted from a snapshot if there are no room rules,
     /// the limits are the defaults and no message was ever sent.
     Messages(MessageBounds, Revision, u64, #[serde(with = "Since::<5>")] Option<Retention>),
-    /// A room's key, the revision of its last evicted message, and its other revisions for gap
-    /// detection.
+    /// A room's key, the revision of its last evicted message, and the rest of the room's
+    /// bookkeeping, from which a server decides whether a resuming subscription has missed events.
     Room(String, Revision, #[serde(with = "Since::<5>")] StoredMarks),
     Message(MessageItem),
     /// The cluster's member list, present only if it was ever changed.

@@ -61,8 +61,8 @@ pub struct RoomStates {
     /// An index of the ephemeral entries. Each *pins* its room, which keeps the room from being
     /// archived.
     pins: Pins,
-    /// An index of the entries that have any kind of lifetime. Only a log in format 6 reads it,
-    /// because there all such entries can keep their room from being archived.
+    /// An index of the entries that are ephemeral or have a time to live. Only a log in format 6
+    /// reads it, because in that format both kinds can keep their room from being archived.
     format6_pins: Pins,
     /// The state entries that have a time to live (`ttl_s`), by room and by their expiry in Unix
     /// milliseconds.
@@ -402,7 +402,8 @@ impl RoomStates {
         self.select(room, None, None).map(|(id, it)| (id.key.clone(), it.to_stored())).collect()
     }
 
-    /// The bytes of each subject in each room from `start` on, for a snapshot.
+    /// How many bytes of state each token subject holds in each room, from `start` on, for a
+    /// snapshot.
     pub(super) fn stored_holdings(
         &self,
         start: Bound<&Holding>,

@@ -453,6 +453,6 @@ impl Totals {
     }
 }
 
-/// The most items of a room that one log command removes from memory. Changing it requires a new
-/// log format.
+/// The most archived messages or state entries of a room that one log command removes from memory.
+/// Changing it requires a new log format.
 pub(super) const REMOVED_AT_ONCE: usize = 4096;

@@ -110,8 +110,8 @@ impl Webhooks {
         }
     }
 
-    /// Applies the webhook sender's configuration. The events of a new endpoint start after
-    /// `revision`.
+    /// Applies the list of endpoints that is configured on the server that delivers webhooks. A new
+    /// endpoint receives only the events after `revision`.
     pub(super) fn configure(
         &mut self,
         endpoints: Vec<Endpoint>,

@@ -91,8 +91,9 @@ impl Gateway {
         }
     }
 
-    /// Whether this gateway can submit requests: it has joined, the log's format takes requests,
-    /// and it has compared its clock, which it needs to date writes.
+    /// Whether this gateway can submit client requests: it has joined the cluster, the log's format
+    /// is new enough for requests, and it has compared its clock with the other gateways', which it
+    /// must do before it timestamps writes.
     pub(super) fn is_ready(&self) -> bool {
         self.me.is_some() && self.is_served() && !self.awaits_clocks()
     }

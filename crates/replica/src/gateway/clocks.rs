@@ -178,6 +178,6 @@ const WITNESS_TIMEOUT: Duration = Duration::from_secs(60);
 const OVERDUE_MS: u64 = 60_000;
 /// The greatest age of a reading that is used.
 const MAX_DELAY: Duration = Duration::from_secs(5);
-/// How long a new gateway waits for a majority of clocks that agree. An idle gateway reads the log
-/// twice a second, so each has had time to answer.
+/// How long a new gateway waits for a majority of the gateways to report clocks that agree. An idle
+/// gateway reads the log twice a second, so every running one can answer within this time.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);

@@ -47,7 +47,8 @@ enum Running {
     Other,
 }
 
-/// Work on the store, whose result goes to [`Gateway::handle_switch_task`].
+/// An operation on the log store that helps to decide whether a gateway of an older release may
+/// still return. Its result goes to [`Gateway::handle_switch_task`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Task {
     /// Merge the log store's record of recent gateways into this list, write the result back if it
@@ -118,7 +119,8 @@ impl Gateway {
         self.format_switch.sync_at = self.now;
     }
 
-    /// The next task for the store, if one is due. Call it after draining the outputs.
+    /// The next operation on the log store that the switch to a newer format needs, if one is due.
+    /// Call it after draining the outputs.
     pub fn poll_switch_task(&mut self) -> Option<Task> {
         let is_newest = self.state.directory.format() >= Format::NEWEST;
         let is_member = self.has_read_own_join();
@@ -222,7 +224,8 @@ impl Gateway {
         self.state.directory.database().is_served()
     }
 
-    /// Records the current members. Call it whenever they may have changed.
+    /// Records which gateways are in the cluster now, because those of an older release delay a
+    /// switch of the log's format. Call it whenever the gateways may have changed.
     pub(super) fn observe_members(&mut self) {
         if self.has_read_own_join() {
             self.format_switch.announced.get_or_insert_with(|| self.state.directory.format());

@@ -16,7 +16,8 @@ use crate::sessions::writes::PendingWrite;
 use super::{Output, Refused, Replica};
 
 impl Replica {
-    /// Applies committed entries in order until this round's budget is used up.
+    /// Applies committed entries in order, but only as many as `budget` allows before other input
+    /// must be handled.
     pub(super) fn apply_some(&mut self) {
         let was_served = self.database().is_served();
         let mut due_snapshot = None;

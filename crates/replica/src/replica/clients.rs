@@ -272,7 +272,8 @@ impl Replica {
         }
     }
 
-    /// Answers the reads whose read point has been applied.
+    /// Answers each read that waits for a log index (its read point) that this server has now
+    /// applied.
     pub(super) fn release_reads(&mut self) {
         while let Some(&(point, read)) = self.readable.first()
             && point <= self.applied

@@ -62,8 +62,8 @@ impl Replica {
         true
     }
 
-    /// Runs once a commit quorum has this leader's log: starts timers for unattached sessions (R32)
-    /// and replicates its settings.
+    /// Runs once enough servers have this new leader's log to commit entries. It starts expiry
+    /// timers for the sessions without a connection (R32), and replicates the leader's settings.
     fn settled(&mut self, epoch: Epoch) {
         let Some(leading) = &mut self.leading else { return };
         if leading.epoch() != epoch {

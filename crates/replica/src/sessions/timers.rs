@@ -58,7 +58,7 @@ use surge::Surge;
 pub(crate) struct Timers {
     grace: Duration,
     timers: BTreeMap<Identity, Timer>,
-    /// The number of timers of each subject.
+    /// For each subject (user), the number of its sessions that have an expiry timer.
     by_subject: BTreeMap<SubjectKey, usize>,
     ordinary: Queue,
     /// The overdue sessions that are kept only because other sessions of the same subject (user)
@@ -120,8 +120,9 @@ enum Kind {
     /// heartbeat intervals.
     Restart,
     Mass,
-    /// Servers closed their Pusher sockets during an outage that preceded a takeover. Those
-    /// sessions wait separately from the takeover's others.
+    /// Servers closed their Pusher clients' sockets during an outage that ended with a takeover (a
+    /// new leader, or a gateway's join). Pusher clients pause longer before they reconnect, so
+    /// their sessions wait separately from the others that the takeover found disconnected.
     Outage,
 }
 
@@ -737,8 +738,9 @@ impl Timer {
     }
 }
 
-/// An incident's sessions are postponed once more whenever one subject has reconnected for every
-/// this many sessions that are still missing.
+/// The expiry of the sessions that an incident cut off is postponed again each time enough users
+/// have reconnected: one for every this many sessions that are still without a connection. With
+/// 3,000 such sessions, that takes about 150 reconnects.
 ///
 /// A higher number lets a slower trickle of reconnects keep postponing the expiry.
 const SESSIONS_PER_RETURN: usize = 20;

@@ -22,7 +22,8 @@ pub(in crate::directory) enum Lifetimes {
 pub(in crate::directory) struct Pinned {
     pub(in crate::directory) rooms: usize,
     pub(in crate::directory) bytes: usize,
-    /// The part of `bytes` that the subject does not hold itself.
+    /// The part of `bytes` that does not count toward this token subject's own share, such as other
+    /// users' entries in the rooms that it keeps in memory.
     pub(in crate::directory) of_others: usize,
 }
 

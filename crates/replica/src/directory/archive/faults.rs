@@ -157,7 +157,8 @@ impl Database {
         (fill.used > 0 && !fill.is_below_last_eighth()).then_some(fill.used)
     }
 
-    /// The call that records an object's condition, unless that would change nothing.
+    /// The call that records in the log whether an archived object is intact, lost or unreadable.
+    /// `None` if the log already has that condition, or the room no longer refers to the object.
     #[must_use]
     pub fn report_condition(&self, archived: &Archived, condition: Condition) -> Option<Call> {
         let current = self.named(&archived.key(), archived.id())?;

@@ -48,7 +48,9 @@ pub(crate) struct Proof {
     /// The first round (sweep number) whose canaries must not be deleted yet. Those of earlier
     /// rounds are over five minutes old.
     young_from: u32,
-    /// The round that becomes `young_from` once five minutes have passed since its start.
+    /// A recent round (sweep number) and the time at which it began. Five minutes after that time,
+    /// it becomes `young_from`, so that the test objects (canaries) of earlier rounds may be
+    /// deleted.
     aging: RoundStart,
 }
 
@@ -148,7 +150,8 @@ impl Database {
         self.archive.head.probe()
     }
 
-    /// The call that reports a server's results of `probe`, unless the log has them already.
+    /// The call that reports which of the test objects in `probe` the server `node` could read from
+    /// its archive storage. `None` if the log already has the same report.
     #[must_use]
     pub fn report_probe(
         &self,

@@ -41,9 +41,9 @@ use crate::fault::{Fault, planted};
 /// lost object, and from which that one may be rebuilt.
 #[derive(Debug)]
 pub struct Search {
-    /// The old folders, oldest first.
+    /// The storage folders that earlier cluster incarnations wrote to, oldest first.
     folders: Vec<Folder>,
-    /// The age of the oldest objects that the search reads.
+    /// The search skips the objects that were written before this folder and round (sweep number).
     oldest: Age,
     found: BTreeMap<Key, Found>,
     fuller: BTreeSet<Fuller>,
@@ -76,10 +76,12 @@ struct Fuller {
     lost: ObjectId,
 }
 
-/// When an object was written, by folder and round. A newer object compares as greater.
+/// When an archived object was written, as far as its name shows: by which cluster incarnation, and
+/// in which round (sweep number). A newer object compares as greater.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct Age {
-    /// The position of the object's folder among the old folders.
+    /// Which cluster incarnation wrote the object. Each has a storage folder of its own, and this
+    /// is that folder's index in `Search::folders`, which lists them oldest first.
     incarnation: usize,
     round: u32,
 }
@@ -94,7 +96,7 @@ pub struct Source {
     revision: Revision,
     /// The object's name.
     pub id: ObjectId,
-    /// The first and last revision of its public and of its direct messages.
+    /// The first and last revision of the object's public messages, and of its direct messages.
     ranges: Ranges,
 }
 
@@ -103,18 +105,21 @@ pub struct Source {
 #[derive(Debug)]
 pub struct Recovery {
     lost: Archived,
-    /// The cluster's current revision. An object from an old folder may have later ones, but this
-    /// cluster will assign those numbers to other changes, so the rebuilt object must not contain
-    /// them.
+    /// The cluster's current revision. An object that an earlier cluster incarnation wrote may have
+    /// later ones, but this cluster will assign those numbers to other changes, so the rebuilt
+    /// object must not contain them.
     ceiling: Revision,
-    /// The revision of the last direct message in the room's objects before the lost one, or of the
-    /// room's last erasure if that is later. The lost direct messages come after it.
+    /// A lower bound for the direct messages of the archived object that is being rebuilt: all have
+    /// a later revision. It is the revision of the last direct message in the room's preceding
+    /// objects, or of the room's last erasure if that is later.
     earlier_direct: Revision,
-    /// The revision of the room's last evicted direct message, or 0 if that is not older than the
-    /// lost object's last direct message.
+    /// The revision of the room's last evicted direct message, which keeps evicted messages out of
+    /// the rebuilt object. It is 0 unless it is older than the last direct message of the object
+    /// that is being rebuilt.
     evicted_direct: Revision,
-    /// The versions and deletions of the lost object's messages that are held in memory (its
-    /// patches). They are newer than the object was, and override what is found.
+    /// The edits and deletions (patches) that memory holds for the messages of the object that is
+    /// being rebuilt. They are newer than that object was, so they override the copies of those
+    /// messages in other objects.
     overlay: Overlay,
     state: Option<FoundState>,
     timelines: PerTimeline<BTreeMap<Revision, Arc<StoredMessage>>>,
@@ -125,7 +130,8 @@ pub struct Recovery {
     covered: PerTimeline<Vec<RevisionRange>>,
 }
 
-/// The newest object that was found with the state of the room whose state object is lost.
+/// The newest surviving archived copy of a room's state, from which the room's missing or corrupt
+/// state object is rebuilt.
 #[derive(Debug)]
 struct FoundState {
     object: Object,
@@ -196,7 +202,7 @@ impl Search {
         search
     }
 
-    /// The folders to list.
+    /// The storage folders of earlier cluster incarnations, whose objects the caller must list.
     #[must_use]
     pub fn folders(&self) -> &[Folder] {
         self.folders.get(self.oldest.incarnation..).unwrap_or_default()
@@ -341,8 +347,8 @@ impl Recovery {
         debug_assert!(self.is_within_range() || planted(Fault::AdoptsBeyondRange));
     }
 
-    /// Whether all found messages lie in the lost object's range of revisions, so that the rebuilt
-    /// object does not overlap the room's other objects (A11).
+    /// Whether all messages recovered so far lie in the revision range of the object that is being
+    /// rebuilt. Otherwise the result could overlap the room's other archived objects (A11).
     fn is_within_range(&self) -> bool {
         Timeline::ALL.into_iter().all(|timeline| {
             let range = self.range(timeline);
@@ -350,7 +356,8 @@ impl Recovery {
         })
     }
 
-    /// Encodes what was found as the object `id`. Returns `None` if that is nothing.
+    /// Encodes the recovered state or messages as a new archived object named `id`. Returns `None`
+    /// if nothing was recovered.
     #[must_use]
     pub fn finish(&self, id: ObjectId) -> Option<Recovered> {
         let mut gaps = Ranges::default();
@@ -406,11 +413,14 @@ impl Recovery {
         last
     }
 
-    /// The found public or direct messages that belong in the rebuilt object.
+    /// The public or direct messages that were recovered from the room's other archived objects,
+    /// and that belong in the replacement for the missing or corrupt object.
     ///
-    /// Evicted direct messages must not return. `add` normally drops them, by keeping only as many
-    /// as the lost object had. That count is too generous if later messages are missing, so this
-    /// also excludes them by their revision.
+    /// Those other objects may still contain direct messages that have since been evicted, and
+    /// these must not return. `add` normally drops them, by keeping only the newest messages, as
+    /// many as the missing object had. But if some newer ones could not be recovered, evicted ones
+    /// fill their places in that count. This function therefore also excludes evicted messages by
+    /// revision.
     fn found(&self, timeline: Timeline) -> impl Iterator<Item = (&Revision, &Arc<StoredMessage>)> {
         let evicted = match timeline {
             Public => Revision(0),

@@ -55,7 +55,8 @@ pub enum Setting {
 }
 
 impl ConfiguredRules {
-    /// Whether one is a clone of the other. Unlike a comparison, this takes constant time.
+    /// Whether `self` and `other` are clones of the same value. Unlike a comparison of their rules,
+    /// this takes constant time.
     pub(crate) fn is_clone_of(&self, other: &Self) -> bool {
         std::ptr::eq(self.rules.top(), other.rules.top())
             && Arc::ptr_eq(&self.omitted, &other.omitted)

@@ -113,7 +113,8 @@ impl Archived {
         Op::Discard(self.key(), self.id()).into()
     }
 
-    /// The call that copies a message from this segment's `object` into memory.
+    /// The call that copies the archived message `id` into memory, so that a write can change it.
+    /// `object` is the fetched content of this segment (archived object with messages).
     #[must_use]
     pub fn lift(&self, object: &Object, id: impl Into<MessageId>) -> Call {
         let id = id.into();
@@ -136,7 +137,8 @@ impl From<Op> for Call {
 
 #[deny(clippy::wildcard_enum_match_arm, clippy::match_wildcard_for_single_variants)]
 impl Step {
-    /// Whether the step carries a part of an object, and so is as large as a client's write.
+    /// Whether this log step carries archived state entries or messages back into memory, and so
+    /// can be as large as a client's write.
     pub(crate) fn is_load(&self) -> bool {
         match *self.0 {
             Op::Load { .. } | Op::Lift(_) => true,

@@ -139,8 +139,8 @@ impl<'a> View<'a> {
         self.0.state().expiring(last, time_ms)
     }
 
-    /// Whether `Trim` commands are still moving state to other budgets, or removing archived
-    /// entries from memory.
+    /// Whether `Trim` commands are still reassigning rooms' state to the memory budgets of changed
+    /// room rules, or removing archived entries from memory.
     pub(crate) fn is_trimming_state(self) -> bool {
         self.0.state().is_trim_behind()
     }

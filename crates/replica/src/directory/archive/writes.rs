@@ -190,8 +190,9 @@ impl Database {
         rooms_of(commit).into_iter().filter(is_resident).map(|room| state.room_bytes(room)).sum()
     }
 
-    /// The number of rooms with `archive_bytes` in which a write stores the first state or message
-    /// in memory. Each causes an upload later.
+    /// The number of rooms with an archive (`archive_bytes`) in which this write stores state
+    /// although the room has none in memory, or a message although it has none in memory. The
+    /// archiver must later upload an object for each.
     pub fn new_rooms<'a>(&self, write: impl Into<Footprint<'a>>) -> usize {
         if !self.rules().has_archive() {
             return 0;

@@ -16,7 +16,7 @@ use crate::{Since, StoredMessage};
 pub struct Import {
     /// Identifies the input that this batch is a part of, by its room and a hash of its records.
     pub source: ImportSource,
-    /// The number of the source's records before this batch.
+    /// How many records of the import's input for this room or subject precede this batch.
     pub position: u64,
     /// The operator's choices.
     pub options: ImportOptions,

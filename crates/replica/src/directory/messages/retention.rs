@@ -356,7 +356,8 @@ impl Messages {
         }
     }
 
-    /// The next message to evict under the budget with index `at`, other than `spared`.
+    /// The next message to evict from the memory budget with index `at`. It is never the message
+    /// with the revision `spared`.
     fn victim_except(&self, at: usize, spared: Revision) -> Option<Revision> {
         let mut victims = self.index.budgets[at].ranking.victims();
         victims.find_map(|victim| self.oldest_except(self.listed(victim), spared)).or_else(|| {

@@ -57,7 +57,8 @@ pub(super) enum Record {
     /// When a room's archived data was loaded back into memory, in Unix milliseconds.
     Loaded(#[serde(with = "OnlySince::<6>")] archive::Key, u64),
     Patch(#[serde(with = "OnlySince::<7>")] PatchId, Box<Patch<MessageItem>>),
-    /// The list of a room's newest archived messages, as `messages/counts.rs` encodes it.
+    /// The revisions of a room's newest archived messages, as `messages/counts.rs` encodes them.
+    /// They let a server count recent messages without fetching an archived object.
     Newest(#[serde(with = "OnlySince::<7>")] RoomKey, Vec<u8>),
     RuleVersion(
         #[serde(with = "OnlySince::<8>")] u64,

@@ -45,6 +45,7 @@ impl Database {
 }
 
 impl RoomStates {
-    /// What an entry counts against the limits, besides its key and value.
+    /// The fixed overhead in bytes that each state entry counts against the size limits, besides
+    /// its key and value.
     pub const ENTRY_BYTES: usize = ENTRY_BYTES;
 }

@@ -56,8 +56,8 @@ impl Absence {
     }
 }
 
-/// The subject of a username `<reserved prefix><app>/<channel>/<user_id>`. A socket without a user
-/// has its device in place of the `user_id`.
+/// The Pusher user (app and `user_id`) in a username `<reserved prefix><app>/<channel>/<user_id>`.
+/// Returns `None` for a socket without a user, which has its device in place of the `user_id`.
 pub(super) fn member(database: &Database, name: &Username, device: &Device) -> Option<SubjectKey> {
     let prefix = database.reserved_prefix(name.as_str())?;
     let (app, rest) = name.as_str().strip_prefix(prefix.as_str())?.split_once('/')?;

@@ -15,7 +15,7 @@ use super::absence::SubjectKey;
 /// The subjects that have recently lost their last connection.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Surge {
-    /// When the count began.
+    /// When this server began to count disconnects.
     started: Instant,
     /// The subjects that lost their last connection within the last [`WINDOW`], and when. Each
     /// subject appears once.
@@ -33,7 +33,8 @@ impl Surge {
         Self { started: now, ..Self::default() }
     }
 
-    /// Counts a subject's loss, and returns whether it is part of a mass disconnect.
+    /// Records that a subject (user) has lost its last connection, and returns whether that is part
+    /// of a mass disconnect. `all` is the number of subjects with a live session.
     pub(super) fn handle_loss(&mut self, now: Instant, subject: SubjectKey, all: usize) -> bool {
         while let Some((at, old)) = self.window.pop_front_if(|(at, _)| now.since(*at) > WINDOW) {
             self.counted.remove(&old);
@@ -70,5 +71,5 @@ const MIN_SUBJECTS: usize = 100;
 const MIN_PERCENT: usize = 5;
 /// A mass disconnect loses subjects at least this many times as fast as usual.
 const RATE_FACTOR: f64 = 4.0;
-/// The time over which the recent rate is measured.
+/// The period over which the usual rate of disconnects is measured.
 const HISTORY: Duration = Duration::from_secs(30);

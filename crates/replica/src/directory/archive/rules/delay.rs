@@ -135,8 +135,9 @@ impl Timer<'_> {
             || self.ran_ms >= step_ms && reductions != logged
     }
 
-    /// Adds the leader's running time to an announced reduction with the same value. If none was
-    /// announced, or its value differs, the wait starts from zero.
+    /// Returns the pending reduction of the setting `target` to the lower value `to`. If that value
+    /// was already `announced`, the time for which this leader has run since is added to its
+    /// waiting time. Otherwise the wait starts from zero.
     fn advance(self, announced: Option<&Reduction>, target: Target, to: Option<u64>) -> Reduction {
         match announced.filter(|reduction| reduction.to == to) {
             Some(reduction) => Reduction {
@@ -164,7 +165,8 @@ impl Database {
         self.reports.version
     }
 
-    /// The reductions that were already announced at this [`Self::reductions_version`].
+    /// The pending reductions (lower limits that wait for their delay) that had already been
+    /// announced when [`Self::reductions_version`] returned `version`.
     pub fn reductions_as_of(&self, version: u64) -> impl Iterator<Item = &Reduction> {
         self.reductions()
             .iter()
@@ -217,7 +219,8 @@ impl Database {
         Some(())
     }
 
-    /// The announced reduction of a logged rule's setting.
+    /// The announced lower value for this setting of a rule in the replicated log, if one is
+    /// waiting for its delay to pass.
     pub(super) fn announced(&self, rule: &Rule, setting: Setting) -> Option<&Reduction> {
         let prefix = rule.prefix.as_deref();
         self.reductions()

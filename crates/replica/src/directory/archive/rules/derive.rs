@@ -218,7 +218,8 @@ struct Rooms<'a> {
     prefix: &'a str,
     /// The logged rule, which may have a shorter prefix.
     current: &'a Rule,
-    /// The leader's rule with this prefix.
+    /// The rule in the leader's configuration that has exactly these rooms' prefix, if there is
+    /// one.
     own: Option<&'a Rule>,
     /// The newly computed rule of the nearest shorter prefix. It applies to these rooms unless they
     /// get a rule of their own.
@@ -226,7 +227,8 @@ struct Rooms<'a> {
     /// The `archive_bytes` that these rooms can inherit from the newly computed rule of a shorter
     /// prefix.
     parent_bytes: Option<usize>,
-    /// Each server's rule, or `None` if it has none or has not reported.
+    /// The rule that each server's configuration has for these rooms, or `None` if the server has
+    /// no such rule or has not reported its configuration.
     statements: Vec<Option<Statement<'a>>>,
     are_sizes_known: bool,
 }
@@ -375,8 +377,8 @@ impl Rooms<'_> {
         leader.max(if may_rise { highest } else { highest.min(current) })
     }
 
-    /// Whether `value` comes from the top-level settings, so that a later top-level value may lower
-    /// it.
+    /// Whether `value` counts as inherited from the top-level settings when it is logged as these
+    /// rooms' `limit`. If so, a later change of the top-level settings may lower it.
     fn inherits(&self, limit: Limit, value: u64) -> bool {
         if self.statements.iter().flatten().any(|statement| statement.written(limit) == Some(value))
         {

@@ -127,7 +127,8 @@ impl Reports {
         self.by_server.keys().any(|reporter| reporter.left_at_ms.is_some())
     }
 
-    /// Whether [`RuleStep::Servers`] would change a report.
+    /// Whether the stored reports of the servers' configurations need a [`RuleStep::Servers`] step,
+    /// for example because a server has departed, or departed so long ago that its report expires.
     fn has_outdated(&self, servers: &[ServerId], date: Date) -> bool {
         self.by_server.keys().any(|reporter| reporter.at(servers, date) != Some(*reporter))
     }
@@ -180,7 +181,8 @@ impl Database {
         self.reports.by_server.iter().map(|(reporter, rules)| (*reporter, rules.as_ref()))
     }
 
-    /// The step that brings the reports in line with the current servers, if one is needed.
+    /// The log step that records which servers currently exist, so that the right configurations
+    /// must agree before a limit is lowered. `None` if the log needs no update.
     pub(crate) fn servers_step(&self, servers: &[ServerId], date: Date) -> Option<RuleStep> {
         let is_new = |server: &ServerId| !self.reports.by_server.contains_key(&(*server).into());
         let is_needed = self.reports.has_outdated(servers, date)
