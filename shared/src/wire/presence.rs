@@ -99,10 +99,11 @@ objects! {
         /// Instead of listing rooms, count the stored messages after a revision in each of these 1
         /// to 256 distinct rooms.
         pub counts: Option<Vec<CountAfter>>,
-        /// With `counts`: the highest count, 1 to 100; defaults to 99.
+        /// With `counts`: the number of messages at which counting stops in each room, 1 to 100;
+        /// defaults to 99.
         pub max: Option<u32>,
-        /// With `counts`: the reader's name, without a room. Its own recent message counts as a
-        /// read marker.
+        /// With `counts`: the reader's name, without a room. If the reader sent one of the messages
+        /// that would be counted, only the messages after the newest such one are counted.
         pub by: Option<Username>,
         /// With `counts`: whether to also count each room's `listeners`.
         pub listeners: Option<bool>,
