@@ -121,9 +121,10 @@ impl Memory {
         self.pressure().ended_session_bytes()
     }
 
-    /// Whether the reserve is used up, so that the server must also refuse new users, joins, and
-    /// events for a webhook that is behind. They take memory without adding state or messages, so
-    /// [`Self::admits`] would let them grow until the kernel kills the server.
+    /// Whether the memory use has reached 88% of the limit, so that the server must also refuse new
+    /// users, joins, and events for a webhook that is behind. These take memory without adding
+    /// state or messages, so [`Self::admits`] would let them grow until the kernel kills the
+    /// server.
     pub(crate) fn lacks_reserve(&self) -> bool {
         self.is_full() && self.pressure().lacks_reserve
     }
@@ -158,8 +159,8 @@ impl Memory {
 
     /// How many of the `stored` bytes of state and messages to move to the archive next.
     ///
-    /// This is more than 0 only if the memory is full and has grown further, because archived rooms
-    /// were loaded or through fragmentation.
+    /// This is more than 0 only if the server already refuses new data for lack of memory, and its
+    /// memory use has still grown. Loading archived rooms and fragmentation can cause that.
     pub(crate) fn surplus(&self, stored: usize) -> usize {
         self.pressure().surplus(stored)
     }
@@ -204,8 +205,8 @@ impl Memory {
         self.pressure().spare()
     }
 
-    /// By how many bytes the memory exceeds the level at which a backup's copy of the state must
-    /// stop growing, or 0 if it does not.
+    /// By how many bytes the memory use exceeds 90% of the limit, or 0 if it does not. Above that
+    /// level, the copy of the state that a running backup holds must stop growing.
     pub(crate) fn shortage(&self) -> u64 {
         self.pressure().shortage()
     }

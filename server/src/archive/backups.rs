@@ -1,5 +1,5 @@
-//! What this server knows about the backups in the cluster's folder, for the status and the
-//! metrics.
+//! What this server knows about the cluster's periodic backups in the archive's storage, for the
+//! status and the metrics.
 
 use std::convert::Infallible;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -38,7 +38,8 @@ struct Known {
 }
 
 impl Backups {
-    /// The time since the newest complete backup was last known to have the whole state.
+    /// The age of the newest complete backup. If the cluster's state stayed unchanged after that
+    /// backup was taken, the age counts from the last time that this was confirmed.
     pub(crate) fn age(&self) -> Option<Duration> {
         let known = self.known();
         let newest = known.newest?;
@@ -49,8 +50,8 @@ impl Backups {
         Some(Duration::from_millis(clock::unix_millis().abs_diff(at_ms)))
     }
 
-    /// How far back a loss of all data would reach: the newest backup's age or, without a backup,
-    /// the server's uptime. `None` if backups are off.
+    /// The period whose writes would be lost if all servers lost their data now. It is the newest
+    /// backup's age or, without a backup, the server's uptime. `None` if backups are off.
     pub(crate) fn exposure(&self, context: &Context) -> Option<Duration> {
         context.backup_every()?;
         Some(self.age().unwrap_or_else(|| clock::now().since(context.started)))
@@ -69,7 +70,8 @@ impl Backups {
         self.known().newest
     }
 
-    /// The retention of new backups in seconds, or 0 for none.
+    /// For how many seconds a backup is kept after a newer one has replaced it, or 0 if it is not
+    /// kept.
     pub(crate) fn keep_s(&self, context: &Context) -> Option<u32> {
         context.config.tuning.backup_keep_s.or_else(|| self.known().recorded_keep_s)
     }
@@ -86,8 +88,8 @@ impl Backups {
         self.known().unchanged = Some((seal, at_ms));
     }
 
-    /// Lists the folder's backups periodically. The caller must drop this future when the server's
-    /// role changes.
+    /// Periodically lists the cluster's backups in the archive's storage. The caller must drop this
+    /// future when the server's `ArchiveRole` changes.
     pub(super) async fn watch(
         &self,
         backend: &dyn Backend,
@@ -129,7 +131,8 @@ impl Backups {
         }
     }
 
-    /// Lists the folder's backups, and returns the newest complete one if that succeeds.
+    /// Lists the backups in `folder` of the archive's storage. Returns the newest complete backup,
+    /// or `None` if there is none or the listing fails.
     async fn refresh(&self, context: &Context, folder: Folder) -> Option<Seal> {
         let store = context.archive.as_ref()?;
         let before = self.known().newest;
@@ -162,8 +165,9 @@ impl Backups {
 /// Whether, as far as this follower can tell, the state has not changed since the backup `seal` was
 /// taken.
 ///
-/// A follower does not know when the changes in the snapshot that it started from were made. If the
-/// backup lacks one of those, only the leader notices.
+/// A follower that started from a snapshot does not know when the changes in that snapshot were
+/// made. So this can wrongly return true if the backup lacks one of those changes. Only the leader
+/// notices that case.
 async fn seems_unchanged(backend: &dyn Backend, seal: Seal, now_ms: u64) -> bool {
     let Ok(directory) = backend.calls().directory().await else { return false };
     let lacks_change = matches!(directory.last_change(), LastChange::At(at) if at > seal.id.index);

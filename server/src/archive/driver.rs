@@ -55,9 +55,9 @@ async fn follow_roles(archive: &Archive, backend: &dyn Backend, context: &Contex
         if role == ArchiveRole::Unused {
             archive.storage.set_access(None);
         }
-        // Look for other clusters' folders even if the archive is configured but no room rule uses
-        // it. The server may have lost its data directory, and with it the rules that used the
-        // archive.
+        // Look in the storage for the data of other clusters even if the archive is configured but
+        // no room rule uses it. This server may have lost its data directory, and with it the rules
+        // that used the archive. Its earlier data then looks like another cluster's.
         let is_only_configured = role == ArchiveRole::Unused && context.config.archive().is_some();
         let logs_folders = role == ArchiveRole::Archiver || is_only_configured;
         tokio::select! {
@@ -116,9 +116,9 @@ async fn drive(archive: &Archive, backend: &dyn Backend, context: &Context) -> I
                 _ => {}
             }
         }
-        // If the archive was turned off, store 0, so that the metric for the time since the last
-        // sweep stays at 0. The storage may have been removed, and the sweeps that then fail must
-        // not raise an alert.
+        // If the archive was turned off, store 0, so that the metric for the time since unused
+        // objects were last deleted stays at 0. The operator may have removed the storage, and the
+        // deletions that then fail must not raise an alert.
         let swept_at_ms = if is_used { archiver.swept_at_ms().unwrap_or(started_ms) } else { 0 };
         archive.sweeps.0.store(swept_at_ms, Ordering::Relaxed);
         tokio::select! {
@@ -129,7 +129,8 @@ async fn drive(archive: &Archive, backend: &dyn Backend, context: &Context) -> I
 }
 
 /// The memory that a backup may use. A periodic backup must leave enough for the clients. The final
-/// backup runs after they have gone, so it may use the reserve too.
+/// backup at shutdown runs after they have gone, so it may also use the memory that the server
+/// otherwise keeps in reserve.
 fn spare_memory(archive: &Archive, context: &Context) -> u64 {
     let memory = &context.memory;
     if archive.final_backup.is_requested() { memory.reserve() } else { memory.spare() }
@@ -254,8 +255,8 @@ async fn expire(archive: &Archive, backend: &dyn Backend, role: ArchiveRole) -> 
     std::future::pending().await
 }
 
-/// How often an idle archiver looks at the state. It polls, because waking it for every new state
-/// would cost the node more.
+/// How often an idle archiver looks at the replicated state. It polls, because waking it after
+/// every change would cost the replication thread more time.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// How often the archiver looks at the state after the archive was turned off. Its only remaining
 /// work is then to delete unused objects.

@@ -49,9 +49,9 @@ pub(crate) enum Progress {
 impl Fetcher {
     pub(super) fn new(storage: Arc<Storage>, quotas: &Arc<Quotas>) -> Self {
         let ledger = Ledger::new(quotas.buffered().1);
-        // Account for the cache under the loopback address, which has no per-address limit and
-        // counts only toward the total of `buffer_bytes`. The ledger limits each subject or address
-        // itself.
+        // The cache's memory counts toward `buffer_bytes`, which is accounted by client IP address.
+        // Use the loopback address for the cache, because it has no limit of its own. The `Ledger`
+        // separately limits the cached bytes of each subject or address.
         let share = quotas.share(Ipv4Addr::LOCALHOST.into());
         Self {
             storage,
@@ -235,8 +235,8 @@ impl Item for Archived {
     }
 }
 
-/// A fetch is charged its object's stored size divided by this, against the rate limit for archived
-/// data.
+/// The rate limit for archived data counts this many fetched bytes as one byte, so that reading an
+/// object costs less than loading it for a write.
 const FETCHED_PER_BYTE: usize = 16;
 /// The least that one fetch is charged against the rate limit, in bytes. Even a tiny object has a
 /// cost, because storage providers bill each request.

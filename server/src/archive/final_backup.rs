@@ -107,13 +107,13 @@ const OMITTED: &str = "stopping without a final backup, because there are other 
 /// 10 s longer, which leaves time to close connections and to leave the log.
 const TIMEOUT: Duration = Duration::from_secs(30);
 const STALLED_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a coordinator waits for other gateways that are stopping too. On a slow store, leaving
-/// takes them up to 2.4 s.
+/// How long a stopping coordinator waits for the other gateways to exit, before it gives up its
+/// final backup. With a slow log store, a gateway takes up to 2.4 s to release its lease.
 const OTHERS_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long a stopping gateway waits to become the coordinator, which takes the final backup, in
-/// case the coordinator has just exited.
+/// How long a stopping gateway waits to become the coordinator. Only the coordinator takes the
+/// final backup, and the previous one may have just exited.
 ///
-/// If the coordinator is stopping too, it waits for this gateway to exit, so its backup is delayed
-/// by this time.
+/// If the coordinator is still running and is stopping too, it waits for this gateway to exit. Its
+/// final backup is then delayed by this time.
 const SUCCESSION_TIMEOUT: Duration = Duration::from_millis(300);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);

@@ -21,14 +21,15 @@ use super::stored_backups;
 use crate::backend::Backend;
 use crate::context::Context;
 
-/// Lists folders under one common deadline. Whatever the storage has not delivered by then is
-/// reported as unknown.
+/// Lists folders of the archive's storage, with one deadline for all requests. Whatever the storage
+/// has not delivered by then is reported as unknown.
 pub(crate) struct Folders<'a> {
     context: &'a Context,
     deadline: Instant,
 }
 
-/// A folder as `GET /archive` reports it.
+/// A folder of the archive's storage, as `GET /archive` reports it. Each cluster incarnation writes
+/// to a folder of its own.
 #[derive(Serialize)]
 pub(crate) struct Described {
     folder: String,
@@ -37,7 +38,8 @@ pub(crate) struct Described {
     idle_ms: Option<u64>,
 }
 
-/// An old folder as `GET /archive` reports it.
+/// An archive folder that this cluster used before a restore or `rollcall archive new-folder`, as
+/// `GET /archive` reports it.
 #[derive(Serialize)]
 pub(crate) struct DescribedOld {
     #[serde(flatten)]
@@ -48,8 +50,9 @@ pub(crate) struct DescribedOld {
     /// `None` if there is no such backup, or the storage did not respond.
     written_after_backup: Option<bool>,
     has_backups: bool,
-    /// Whether the folder must not be deleted yet, because the current folder has no backup, or one
-    /// that still refers to objects in old folders.
+    /// Whether this earlier archive folder must not be deleted yet, because a restore could still
+    /// need it. That is so while the cluster has no backup in its current folder, or has one that
+    /// refers to objects in earlier folders.
     awaits_backup: bool,
 }
 
@@ -58,8 +61,8 @@ impl<'a> Folders<'a> {
         Self { context, deadline: Instant::now() + time }
     }
 
-    /// Describes this cluster's old folders, except those that it no longer needs and that have
-    /// been deleted.
+    /// Describes the archive folders that this cluster wrote to before its current one. A folder is
+    /// left out if it has been deleted and no archived room needs it.
     pub(crate) async fn old(&self, status: &Status) -> Vec<DescribedOld> {
         let current = match status.folder {
             Some(folder) if !status.old_folders.is_empty() => {
@@ -74,8 +77,11 @@ impl<'a> Folders<'a> {
         join_all(described).await.into_iter().flatten().collect()
     }
 
-    /// Describes one old folder, or returns `None` if it has been deleted and is no longer needed.
-    /// `own` is the backup in the current folder that refers to the most objects in old folders.
+    /// Describes an archive folder that this cluster wrote to earlier. Returns `None` if it has
+    /// been deleted and is no longer needed.
+    ///
+    /// `own` is one of the backups in the cluster's current folder: the one that depends on the
+    /// most objects in earlier folders.
     async fn describe_old(&self, old: OldFolder, own: Option<Seal>) -> Option<DescribedOld> {
         let OldFolder { folder, objects, backup_at_ms } = old;
         let canary_ms = match self.last_canary_ms(folder).await {
@@ -101,7 +107,8 @@ impl<'a> Folders<'a> {
         let awaits_backup = own.map_or(needs_backup, |seal| seal.old_objects > 0);
 
         // Leave out the idle time of a folder that must be kept. Every release of `rollcall status`
-        // says that a folder can be deleted only if the report has an idle time for it.
+        // suggests deleting a folder only if the folder has an idle time, so even old releases then
+        // make no such suggestion.
         let is_kept = awaits_backup || is_rehearsal || catalog.is_err();
         let described = self.describe(folder, if is_kept { None } else { canary_ms });
         Some(DescribedOld {
@@ -118,8 +125,8 @@ impl<'a> Folders<'a> {
         self.in_time(stored_backups::catalog(self.store()?, folder)).await
     }
 
-    /// The folders of other clusters. The list is empty until this server knows which folders are
-    /// its own.
+    /// The folders that other clusters have created in the archive's storage. The list is empty
+    /// until this server knows which folders belong to its own cluster.
     pub(crate) async fn others(&self, backend: &dyn Backend) -> Result<Vec<Described>, Error> {
         if self.context.archive.is_none() || !knows_own_folders(backend, self.context) {
             return Ok(Vec::new());
@@ -157,10 +164,11 @@ impl<'a> Folders<'a> {
         Ok(listed.iter().map(|object| object.modified_ms).max())
     }
 
-    /// Whether the folder was written to after `at_ms`.
+    /// Whether any object was written to this archive folder after `at_ms`.
     ///
-    /// `canary_ms`, the time of its cluster's last regular test write, usually decides that. Only
-    /// if that write was shortly before `at_ms` is the whole folder listed.
+    /// A running cluster regularly stores a test object, and `canary_ms` is the time of the last
+    /// one, so comparing the two times is usually enough. If `canary_ms` is only shortly before
+    /// `at_ms`, other objects may be newer, so the whole folder is listed.
     async fn is_written_after(
         &self,
         folder: Folder,

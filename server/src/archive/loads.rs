@@ -26,14 +26,15 @@ pub(crate) struct Loads {
     fetcher: Arc<Fetcher>,
     backend: Arc<dyn Backend>,
     running: Mutex<HashMap<ObjectId, watch::Receiver<Outcome>>>,
-    /// Limits the bytes of object parts that are on their way through the log.
+    /// Limits how many bytes of archived objects have been submitted to the replicated log and are
+    /// not applied yet.
     window: Semaphore,
     memory: Arc<Memory>,
     /// The size of the data of the running loads.
     loading_bytes: AtomicUsize,
 }
 
-/// A load that has started.
+/// A running load, which brings an archived object back into memory through the replicated log.
 pub(crate) struct Load(watch::Receiver<Outcome>);
 
 type Outcome = Option<Result<(), Failure>>;
@@ -95,8 +96,9 @@ impl Loads {
             };
             loads.loading_bytes.fetch_sub(bytes, Ordering::Relaxed);
 
-            // Slow storage may report damage only after the write has stopped waiting. The error is
-            // then kept for a while, so that the write's retry receives it.
+            // With slow storage, the client's write may time out before the load finds that the
+            // object is damaged. The error is then kept for a while, so that the write's retry
+            // receives it.
             let is_kept =
                 matches!(result, Err(Failure::Damaged(_))) && report.receiver_count() == 1;
             if result.is_err() {
@@ -115,8 +117,8 @@ impl Loads {
     }
 
     async fn run(&self, party: &Party, archived: Archived) -> Result<(), Failure> {
-        // An object is loaded in parts, each of which is a log entry even if it is then refused. So
-        // submit no part while the room's memory budget is full.
+        // An object is loaded in several log entries, and each takes space in the log even if it is
+        // refused when it is applied. So submit none while the room's memory budget is full.
         let has_space = || !self.backend.state().database.blocks_load(&archived);
         let mut held = None;
         for pause_ms in PAUSES_MS {
@@ -137,12 +139,14 @@ impl Loads {
         Err(Failure::Busy)
     }
 
-    /// Submits the remaining parts in order, and returns whether all were applied.
+    /// Submits the pieces of an archived object that are not loaded yet to the log, in order and
+    /// one per entry. Returns whether all were applied.
     async fn submit(&self, archived: &Archived, object: &Arc<Object>) -> bool {
         let mut parts = self.backend.state().database.load_calls(object);
         let bytes = archived.bytes().min(PART_BYTES) as u32;
-        // Wait for the first part's result before submitting the others. The first part reserves
-        // memory for the whole object, so it is the only one that a full budget can refuse.
+        // The object is split into parts, one per log entry. Wait for the first part's result
+        // before submitting the others. The first part reserves memory for the whole object, so it
+        // is the only one that a full budget can refuse.
         if let Some(first) = parts.next()
             && !self.submit_part(first, bytes).await
         {
@@ -175,9 +179,11 @@ impl Load {
     }
 }
 
-/// The most bytes of parts that a server has in flight, so that loads do not delay other writes.
+/// The most bytes of archived objects that a server has submitted to the log and not yet seen
+/// applied. The limit keeps the loading of archived rooms from delaying other writes.
 const WINDOW_BYTES: usize = 1 << 20;
 const PART_BYTES: usize = 256 << 10;
-/// The pauses between the attempts to load an object. An attempt fails if the log refuses a part,
-/// or if the room's memory budget is full until the archiver has moved other data out.
+/// The pauses between the attempts to load an archived object into memory. An attempt fails if one
+/// of its log entries is refused, or if the room's memory budget is full. In that case the archiver
+/// must first move other data out.
 const PAUSES_MS: [u64; 6] = [10, 20, 40, 80, 160, 320];

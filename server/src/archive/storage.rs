@@ -27,7 +27,8 @@ pub(crate) struct Storage {
     pub(crate) losses: Losses,
 }
 
-/// Decides how the failure of a request is reported.
+/// Whether a request to the storage is expected to succeed. That decides whether its failure is
+/// logged and counted as an error of the storage.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Expected {
     Success,
@@ -219,7 +220,8 @@ impl Storage {
     }
 }
 
-/// Decodes a large object on a helper thread, because the caller may be on a shard's or the node's.
+/// Decodes an archived object. A large one is decoded on a helper thread, because the caller's
+/// thread may also serve clients or run replication.
 async fn decode(archived: Archived, bytes: Bytes) -> Option<Arc<Object>> {
     if bytes.len() <= INLINE_BYTES && archived.items() <= INLINE_ITEMS {
         return archived.decode(&bytes).ok();
@@ -227,10 +229,11 @@ async fn decode(archived: Archived, bytes: Bytes) -> Option<Arc<Object>> {
     spawn_blocking(move || archived.decode(&bytes).ok()).await.expect("decoding does not panic")
 }
 
-/// How long a reader waits for an object that is known to be unreadable, so that such objects do
-/// not occupy every fetch. The archiver's own reads of them wait longer.
+/// How long a client's read waits for an object that is known to be unreadable. Only a limited
+/// number of fetches run at once, and such objects must not occupy all of them. The archiver waits
+/// longer when it reads these objects itself.
 const UNREADABLE_TIMEOUT: Duration = Duration::from_secs(1);
-/// An object within both of these limits takes less time to decode than to pass to another thread
-/// and back.
+/// An object with at most `INLINE_BYTES` bytes and `INLINE_ITEMS` items is decoded on the caller's
+/// thread, because that is quicker than passing it to another thread and back.
 const INLINE_BYTES: usize = 64 * 1024;
 const INLINE_ITEMS: usize = 128;

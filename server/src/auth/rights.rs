@@ -126,8 +126,9 @@ impl Claimed {
     }
 }
 
-/// Normalizes the lists of each group. Refuses a group that is an array, whose elements serde would
-/// take for fields.
+/// Normalizes the permission lists in each element of `room_groups`, and removes their invalid
+/// entries. Refuses an element that is an array, because serde would assign the array's values to
+/// the struct's fields in order.
 fn normalize_groups(groups: &mut Value, ignored: &mut Option<String>) -> Result<(), String> {
     for group in groups.as_array_mut().into_iter().flatten() {
         let Value::Object(fields) = group else {
@@ -194,7 +195,8 @@ pub(crate) struct Permissions {
     pub(crate) rooms: Option<BTreeSet<RoomName>>,
     groups: Vec<RoomGroup>,
     revoke: bool,
-    /// Patterns for the token subjects that this token may revoke and block without `revoke`.
+    /// Patterns for the token subjects that this token may revoke and block, even if it lacks the
+    /// general `revoke` permission.
     revoke_users: Vec<String>,
     pub(crate) metrics: bool,
     /// Patterns for the rooms in which a member may send any message, whatever the rule's

@@ -177,9 +177,11 @@ impl Calls {
         result.await.unwrap_or(Err(Refused::OutcomeUnknown))
     }
 
-    /// Removes the session's registered usernames that `allows` rejects. This has an effect only
-    /// once after each revocation of the subject's tokens, because the session then counts as
-    /// checked.
+    /// Removes those of a session's registrations whose usernames `allows` rejects.
+    ///
+    /// This enforces a token's narrower permissions after the subject's earlier tokens were
+    /// revoked. It does nothing unless there was such a revocation since the session was opened or
+    /// last checked.
     pub(crate) async fn restrict(
         &self,
         client: &ClientId,
@@ -291,7 +293,8 @@ impl CallPort {
         });
     }
 
-    /// Gives an admitted call its id.
+    /// Assigns an id to a sessionless write that admission control has let through, so that it can
+    /// be submitted to the log.
     pub(super) fn start(&mut self, waiting: WaitingCall, number: u64) -> StartedCall {
         let id = CallId { origin: self.origin, number };
         self.callers.insert(id, waiting.reply);

@@ -63,8 +63,9 @@ pub(super) async fn check_log(context: &Context, stored: &Stored) -> Result<(), 
     Ok(())
 }
 
-/// Like [`check`], fails if the archive has backups, but for an existing cluster that has [no
-/// data](Directory::is_blank). A cluster that already uses this archive passes.
+/// Fails if the archive has backups while this existing cluster has no data, because the cluster
+/// has then probably replaced one that was lost. A cluster that already uses this archive passes
+/// the check.
 pub(super) async fn check_blank(
     config: &Config,
     cluster: ClusterId,
@@ -83,14 +84,15 @@ pub(super) async fn check_blank(
             return Ok(None);
         }
         let seals = stored_backups::find(store).await?;
-        // A lagging member may not know its cluster's folder yet, so a backup of its own cluster
-        // also shows that it uses this archive.
+        // A server that lags may not know yet which archive folder is its cluster's. So a backup
+        // with this cluster's id also counts as proof that the cluster uses this archive.
         Ok(guard.first_of(cluster, &seals).await?.is_none().then_some(seals))
     });
 
-    // A cluster that is only used for presence never stores data, so it gets this check at every
-    // start. It must be able to restart while the storage is down. So a cluster that has been in
-    // use waits only briefly for the listing, and then starts without it.
+    // A cluster that is only used for presence never stores data, so the archive is searched for
+    // other clusters' backups at every start. Such a cluster must be able to restart while the
+    // storage is down. So if it has been in use, it waits only briefly for the search, and then
+    // starts without the result.
     let others = if folder.is_some() && state.revision() > state.first_revision() {
         timeout(PATIENCE, others).await.unwrap_or_default()
     } else {

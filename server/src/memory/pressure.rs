@@ -32,7 +32,8 @@ pub(crate) struct Usage {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Level {
     Normal,
-    /// The server warns in its status, and forgets old ended sessions.
+    /// The server shows a warning in its status, and evicts the oldest records of sessions that
+    /// have ended.
     Low,
     /// The server refuses writes that add state or messages.
     Full,
@@ -42,8 +43,9 @@ pub(super) struct Pressure {
     may_refuse: bool,
     latest: Option<Sample>,
     level: Level,
-    /// Whether the reserve is used up. Unlike [`Self::has_reserve`], this has hysteresis: it stays
-    /// set until the use is [`HYSTERESIS_PERCENT`] below the threshold.
+    /// Whether the memory use has reached `RESERVE_PERCENT` of the limit. Unlike
+    /// [`Self::has_reserve`], this has hysteresis: it stays set until the use is
+    /// [`HYSTERESIS_PERCENT`] below that threshold.
     pub(super) lacks_reserve: bool,
     /// The size of the state and messages when the memory became full. After a deletion, writes may
     /// grow back to this size even though the memory is still full. They must, because the history
@@ -151,7 +153,7 @@ impl Pressure {
         let surplus = (stored + fragmented as usize).saturating_sub(ceiling);
 
         // The archiver copies all the rooms that it is asked to archive at once, which takes
-        // memory. So each request covers only a small part of the surplus.
+        // memory. So ask it to move out only a small amount at a time.
         surplus.min(sample.step_bytes() as usize)
     }
 
@@ -212,8 +214,9 @@ impl Pressure {
         let Some(sample) = self.guarded() else { return u64::MAX };
         let allocatable = sample.percent(RESERVE_PERCENT).saturating_sub(sample.used());
 
-        // The reserve also ends where the resident size reaches `MAX_PERCENT`. The kernel counts
-        // fragmentation toward the memory limit, but `used` leaves some of it out.
+        // `allocatable` is based on `used`, which leaves out some fragmentation. The kernel counts
+        // all fragmentation toward the memory limit, so the result must also keep the resident size
+        // below `MAX_PERCENT`.
         allocatable.min(sample.percent(MAX_PERCENT).saturating_sub(sample.resident))
     }
 

@@ -20,7 +20,8 @@ pub(crate) struct Cursor {
     pub(crate) batch: i64,
     /// How many of the batch's calls are done, because they were applied or refused.
     pub(crate) offset: usize,
-    /// The latest commit time up to this batch, in Unix microseconds of the database's clock.
+    /// When the newest SQL transaction in this batch or an earlier one committed, in Unix
+    /// microseconds of the database's clock.
     pub(crate) through_us: i64,
 }
 
@@ -54,8 +55,9 @@ impl Cursor {
         self.series == series && (batch - 1..=batch).contains(&self.batch)
     }
 
-    /// Adds changes to a commit that store this cursor and delete the trail, on the condition that
-    /// both still have the `stored` revisions.
+    /// Adds changes to `commit` that store this cursor and delete the trail, the state entry in
+    /// which commits since the last stored cursor have recorded their offsets. The commit applies
+    /// only if both entries still have the `stored` revisions.
     pub(crate) fn store(self, commit: &mut Commit, stored: Revisions) {
         let value = Data::trusted(&self.encode());
         let set = Mutation::Set { value, is_bytes: false, ttl_s: None, is_ephemeral: false };

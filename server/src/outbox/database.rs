@@ -43,7 +43,8 @@ pub(super) struct Opened {
     pub(super) batch: i64,
     /// The id of the cluster that may already have applied this batch.
     pub(super) cluster: Option<String>,
-    /// When the batch was taken, or `None` if the migration or a repair has just created its row.
+    /// When the database formed its current batch of calls, in Unix microseconds. It is `None` if
+    /// the migration or a repair has just created the row of the table `batch`.
     pub(super) taken_us: Option<u64>,
     /// The id of the cluster that is running a sweep, or for which an operator has confirmed one. A
     /// sweep removes from the cluster the data that a restored database has lost.
@@ -63,8 +64,8 @@ pub(super) struct Batch {
 
 pub(super) struct Polled {
     pub(super) has_batch: bool,
-    /// Whether revocations were due when the poll started. A later revocation ends the poll, and
-    /// the next poll reports it.
+    /// Whether token revocations were due in the database when the poll started. A revocation
+    /// that arrives during the poll ends it, and the next poll reports that revocation.
     pub(super) has_revocations: bool,
 }
 

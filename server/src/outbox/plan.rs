@@ -66,9 +66,12 @@ pub(crate) fn units(calls: &[Call], offset: usize) -> Vec<Range<usize>> {
     units
 }
 
-/// The targets that share a unit with another room or user. Parking such a target's call in that
-/// unit or an earlier one would divide the unit, because the target's later calls follow into its
-/// lane.
+/// The rooms and users whose calls share a unit with the calls of another room or user. A unit is a
+/// range of calls that must be in one commit.
+///
+/// If a call is parked (set aside for a later retry), later calls for its room or user are parked
+/// behind it. For the targets returned here, that could divide a unit, because the unit's calls for
+/// other targets would be applied first.
 pub(crate) fn linked_targets<'a>(calls: &'a [Call], units: &[Range<usize>]) -> HashSet<&'a str> {
     // A room and a user may have the same name.
     let recipient = |call: &'a Call| (call.kind == Kind::Notify, call.target.as_str());

@@ -52,14 +52,15 @@ pub(super) struct Relay<'a, H: Host> {
     /// The cursor as this relay last stored it in the cluster.
     cursor: Cursor,
     writer: Writer<'a, H>,
-    /// Whether the log's format could mark the outbox's keys and messages when this term started.
+    /// Whether, when this relay last started, the log's format could record which keys and messages
+    /// the outbox has written.
     marks: bool,
     repairs: Repairs,
-    /// For each archived room with parked calls, its latest load from the archive. Loads run while
-    /// the calls of other rooms are delivered.
+    /// The latest load from the archive for each archived room whose calls are parked, which means
+    /// set aside for a later retry. Loads run while the calls of other rooms are delivered.
     loads: HashMap<String, H::Load>,
-    /// The parked rooms whose loads start after the batch. An earlier load could evict a room that
-    /// the batch is about to change.
+    /// The archived rooms to load once the current batch is delivered, because calls for them were
+    /// set aside. Loading one sooner could evict a room that the batch is about to change.
     due_loads: Vec<Archived>,
     /// When the relay last deleted the database's expired rows.
     expired_at: Option<Instant>,
@@ -67,8 +68,8 @@ pub(super) struct Relay<'a, H: Host> {
     pause: Duration,
 }
 
-/// One verdict for each of a batch's calls from index `first` on. At least one of them refuses,
-/// parks or splits a call.
+/// The decisions about a batch's calls, one for each call from index `first` on. At least one of
+/// them refuses a call, sets it aside for later, or splits its transaction.
 struct Amendment {
     first: usize,
     verdicts: Vec<Verdict>,
@@ -78,9 +79,10 @@ struct Amendment {
 #[derive(Clone, Copy)]
 enum Patience {
     Full,
-    /// The rooms of one commit exceed half of their budget, so each load would wait for an
-    /// eviction. Only the rooms of a transaction with several rooms still wait, because a lane
-    /// would divide that transaction.
+    /// The archived rooms of one commit exceed half of their memory budget, so each load would wait
+    /// for an eviction. Calls for archived rooms are therefore set aside for later. Only those of a
+    /// transaction with several rooms still wait, because setting one room's calls aside would
+    /// divide that transaction.
     ForAtomicity,
     None,
 }
@@ -157,22 +159,26 @@ impl<'a, H: Host> Relay<'a, H> {
         }
     }
 
-    /// Starts a term, which shuts earlier relays out of the database and the cluster, and finds
-    /// where delivery continues. A sweep or a refill starts here if one side has lost data.
+    /// Takes over delivery from any earlier relay, whose requests the database and the cluster then
+    /// reject, and finds where delivery continues.
+    ///
+    /// If the database has lost data, this removes that data from the cluster too (a *sweep*). If
+    /// either side has lost data, it makes the database send every key again (a *refill*).
     async fn open(&mut self) -> Result<(), String> {
         let cluster = self.host.cluster_id();
         if cluster.is_empty() {
             return Err("the cluster has no id yet".to_owned());
         }
 
-        // The cursor is read before the batch, and conditionally rewritten afterwards. If that
-        // write succeeds, no other relay has moved the cursor in between, so the two can be
-        // compared.
+        // Read the cluster's cursor before the database's batch. The cursor is rewritten below, on
+        // the condition that it is unchanged. If that write succeeds, no other relay has moved the
+        // cursor in between, so the cursor and the batch describe the same moment.
         let database = self.host.database();
         let (stored, revisions) = Cursor::read(&database);
         let term = random()?;
-        // A cluster that was restored from a backup takes over the outbox only if the backup's
-        // cluster used one, which its reserved prefix shows.
+        // A cluster that was restored from a backup takes over the outbox only if the original
+        // cluster used an outbox. In that case, the restored state has the cursor's prefix
+        // reserved.
         let inherits = database.takes_over() && database.reserved_prefix(cursor::PREFIX).is_some();
         let takes_over = self.outbox.takes_over || inherits;
         let opened = self.tables.open(&cluster, takes_over, term).await?;
@@ -183,15 +189,17 @@ impl<'a, H: Host> Relay<'a, H> {
         self.claim = Claim { term, batch: opened.batch };
         self.writer.revisions = revisions;
 
-        // This check comes before the cursor is rewritten. If the relay must wait because this is
-        // the wrong database, the right one can still continue from the cursor.
+        // Check for a restored database before the cursor is rewritten. If the configured URL names
+        // the wrong database, the check fails and leaves the cursor unchanged. Delivery from the
+        // right database can then continue later.
         let cut_off_us = self.check_restore(&cluster, &opened, &database).await?;
         let record = database.outbox().clone();
         self.marks = database.keeps_marks();
         drop(database);
 
-        // If there is no cursor, a sweep may still spare messages that the cluster already has. The
-        // latest batch time in the cluster's record then keeps the refill from repeating them.
+        // A restored database may still queue messages that the cluster has already received. The
+        // cursor's `through_us` normally keeps them from being delivered twice. If the cursor is
+        // missing, use the time of the newest batch that the cluster has applied instead.
         let through_us = cut_off_us.map_or(0, |_| record.newest_us.cast_signed());
         let found = stored.or(self.writer.written);
         let found = found.unwrap_or_else(|| Cursor { through_us, ..Cursor::default() });
@@ -220,8 +228,9 @@ impl<'a, H: Host> Relay<'a, H> {
         self.update_record(&record, batch_us, refills).await
     }
 
-    /// Checks whether the database was restored. Returns the cut-off time if a sweep must come
-    /// before delivery, and an error if the relay must wait for an operator.
+    /// Checks whether the database was restored to an earlier time. If so, it returns that time,
+    /// and the data of later batches must be removed from the cluster before delivery continues. It
+    /// returns an error if the relay must wait for an operator.
     async fn check_restore(
         &mut self,
         id: &str,
@@ -231,22 +240,25 @@ impl<'a, H: Host> Relay<'a, H> {
         let address = self.outbox.primary.address();
         let cluster = Cluster { id, address: &address, record: database.outbox() };
 
-        // A configured presence table makes the relay wait just as marked data does. Otherwise its
-        // rows would collide with those that a running restore is about to load.
+        // The relay waits for an operator only if continuing could do harm. That is so if the
+        // cluster has data from the outbox, which could be removed. It is also so if a presence
+        // table is configured, because the relay's rows would collide with those that a running
+        // restore of the database is about to load.
         let has_marks = || !self.outbox.presence.is_empty() || database.has_marks();
         match restore::decide(&cluster, opened, has_marks) {
             Start::Deliver => Ok(None),
             Start::Sweep { cut_off_us } => {
-                // The cluster stores the database's address first. If the sweep is interrupted, the
-                // next term then continues it without another confirmation.
+                // Store the database's address in the cluster before removing any data. If the
+                // removal is interrupted, the next relay finds a known address, and continues
+                // without another confirmation from the operator.
                 self.host.apply_step(OutboxStep::Locate { address, batch_us: 0 }).await?;
                 Ok(Some(cut_off_us))
             }
             Start::Wait(reason) => {
                 self.tables.record_wait(self.claim, &reason).await?;
                 if self.outbox.follows_resets {
-                    // An error can be ignored, because the next term finds the same reason to wait,
-                    // and tries again.
+                    // An error can be ignored, because the relay restarts, finds the same reason to
+                    // wait, and tries the hand-over again.
                     self.outbox.hand_over(self.host, true).await.ok();
                 }
                 Err(reason)
@@ -255,12 +267,12 @@ impl<'a, H: Host> Relay<'a, H> {
     }
 
     async fn sweep(&mut self, cluster: &str, cut_off_us: u64) -> Result<(), String> {
-        // The sweep scans this server's state. That state must be recent enough to include the last
-        // commit that the previous relay got through.
+        // The search for data that the database has lost scans this server's state. That state must
+        // be recent enough to include the last commit of the previous relay.
         self.current_database()?;
 
-        // Revocations go first, because a sweep can take long. That is safe, because no sweep
-        // undoes a revocation.
+        // Apply the waiting token revocations first, because removing the data that the database
+        // has lost can take long. That order is safe, because the removal undoes no revocation.
         self.revoke().await?;
         self.tables.begin_sweep(self.claim, cluster).await?;
         self.outbox.monitor.record_relay(None);
@@ -290,7 +302,8 @@ impl<'a, H: Host> Relay<'a, H> {
             self.host.apply_step(OutboxStep::Locate { address, batch_us }).await?;
         }
 
-        // Old keys need no separate marking, because the refill sets every key, which marks it.
+        // Keys from an older log format lack the mark that the outbox wrote them. If the database
+        // sends every key again, that write marks each key, so no separate marking is needed.
         if self.marks && refills && !record.has_marked_keys {
             self.host.apply_step(OutboxStep::FinishMarking).await?;
         }
@@ -314,8 +327,8 @@ impl<'a, H: Host> Relay<'a, H> {
         let units = plan::units(calls, applied.max(batch.settled));
         let mut rest = &units[..];
 
-        // Calls that were parked have failed before. They are checked before any commit, so that
-        // they do not delay the other calls again.
+        // Some calls have failed before, and were set aside until this batch. Try them on a clone
+        // of the state before any commit, so that they do not delay the other calls again.
         if calls.iter().any(|call| call.waited.is_some()) {
             if let Some(amendment) = self.triage(calls, rest, Patience::Full)? {
                 return Ok(Some(amendment));
@@ -366,7 +379,8 @@ impl<'a, H: Host> Relay<'a, H> {
         Ok(None)
     }
 
-    /// Tries the units on a clone of the state, and returns the verdicts unless all calls can stay.
+    /// Tries the calls in `units` on a clone of the state. Returns a decision for each call if any
+    /// must be refused or set aside for later, and `None` if all can stay in the batch.
     fn triage(
         &mut self,
         calls: &[Call],
@@ -376,9 +390,10 @@ impl<'a, H: Host> Relay<'a, H> {
         let Some(first) = units.first().map(|unit| unit.start) else { return Ok(None) };
         let database = self.current_database()?;
 
-        // A parked call's room may have been loaded, and then archived again. Such a call is not
-        // parked again, but waits for the room in its commit. Otherwise a nearly full budget could
-        // evict the room before every attempt.
+        // A call that was set aside because its room was archived may find the room archived again,
+        // although it was loaded in between. That call now waits for the room in its commit,
+        // instead of being set aside once more. Otherwise a nearly full budget could evict the room
+        // before every attempt.
         let may_wait = |call: &Call, is_linked: bool| match (patience, call.waited) {
             (Patience::None, _) => false,
             (_, Some(_)) => self.loads.get(&call.target).is_some_and(H::has_succeeded),
@@ -393,7 +408,8 @@ impl<'a, H: Host> Relay<'a, H> {
         Ok(changes_any.then_some(Amendment { first, verdicts }))
     }
 
-    /// Notes the archived rooms whose changes are being parked.
+    /// Finds the archived rooms whose state changes are being set aside for later, and queues those
+    /// rooms to be loaded after the batch.
     fn note_parked(&mut self, calls: &[Call], verdicts: &[Verdict]) {
         let mut entries = HashMap::new();
         for (call, verdict) in calls.iter().zip(verdicts) {
@@ -409,8 +425,8 @@ impl<'a, H: Host> Relay<'a, H> {
     }
 
     fn start_loads(&mut self) {
-        // Clearing keeps the map bounded. A room whose load is forgotten only needs one more
-        // attempt.
+        // Clearing keeps the map bounded. If a room's load is forgotten, its calls are only set
+        // aside once more, which starts another load.
         if self.loads.len() > MAX_LOADS {
             self.loads.clear();
         }
@@ -479,9 +495,9 @@ impl<'a, H: Host> Relay<'a, H> {
 }
 
 impl Amendment {
-    /// Verdicts that let a transaction's calls go into separate commits, and keep all later calls.
-    /// The database must record the split. Otherwise the next relay would treat the transaction as
-    /// one unit, and could find the cursor in the middle of it.
+    /// Decisions that let one transaction's calls go into separate commits, and leave all later
+    /// calls in the batch. The database must record the split. Otherwise the next relay would try
+    /// to apply the transaction as a whole, although the cursor may be in the middle of it.
     fn splitting(transaction: Range<usize>, batch_length: usize) -> Self {
         let mut verdicts = vec![Verdict::Split { splits: true }; transaction.len()];
         verdicts.resize(batch_length - transaction.start, Verdict::Keep {});
@@ -489,7 +505,8 @@ impl Amendment {
     }
 }
 
-/// A random term or series. It is never 0, which the schema uses for "none yet".
+/// A random id for a relay's start (a *term*) or for a sequence of batches (a *series*). It is
+/// never 0, which the schema uses for "none yet".
 fn random() -> Result<i64, String> {
     let number = getrandom::u64().map_err(|error| format!("no random number: {error}"))?;
     Ok((number >> 1 | 1).cast_signed())

@@ -76,9 +76,9 @@ fn spaces<'a>(host: &impl Host, rooms: &'a [IncompleteRoom]) -> Vec<(&'a str, us
             continue;
         }
 
-        // The database records a size of 0 for a refused key whose room may still show an old
-        // value. Such a key is retried even if the server's memory is full, so that the old value
-        // is at least deleted.
+        // A refused key's room may still show the key's old value. The database then records the
+        // key's size as 0. Such a key is retried even if the server's memory is full, because a
+        // retry that is refused again at least deletes the old value.
         let fits = |bytes: &usize| *bytes == 0 || !host.lacks_memory_for(total + bytes);
         let Some(bytes) = [space, room.least_bytes].into_iter().find(fits) else { continue };
         due.push((room.name.as_str(), bytes));

@@ -30,8 +30,9 @@ pub(super) struct Cluster<'a> {
     pub(super) record: &'a OutboxRecord,
 }
 
-/// Decides how a relay starts. `has_marks` tells whether the cluster holds data that a sweep could
-/// remove. It can be slow, so it is called only if the relay would otherwise wait.
+/// Decides whether a starting relay delivers, waits for an operator, or first removes the data that
+/// a restored database has lost. `has_marks` returns whether the cluster holds data from the
+/// outbox. It can be slow, so it is called only if the relay would otherwise wait.
 pub(super) fn decide(
     cluster: &Cluster<'_>,
     opened: &Opened,
@@ -50,10 +51,11 @@ pub(super) fn decide(
         return Start::Deliver;
     };
 
-    // An operator confirms a sweep with a hand-over, which also sets the stored term to 0 until the
-    // next relay starts. So a term of 0 shows that the confirmation is fresh. A dump that was taken
-    // during a sweep contains an old confirmation, which must not allow a sweep when the dump is
-    // restored at another address.
+    // An operator confirms the removal of lost data with `rollcall outbox hand-over`. That command
+    // also sets the stored term (the current relay's id) to 0 until the next relay starts, so a
+    // term of 0 shows that the confirmation is fresh. A dump that was taken during a removal
+    // contains an old confirmation. It must not allow another removal when the dump is restored at
+    // another address.
     let is_just_confirmed = is_confirmed && opened.previous_term == 0;
     if stored != cluster.address && !is_just_confirmed {
         let current = cluster.address;
@@ -63,8 +65,9 @@ pub(super) fn decide(
     } else if is_confirmed || opened.cluster.as_deref() == Some(cluster.id) {
         Start::Sweep { cut_off_us }
     } else {
-        // The setting `take_over` has made this cluster the owner, so no operator has seen what a
-        // sweep would remove.
+        // The database is behind the cluster, and the setting `take_over` has made this cluster its
+        // owner without a hand-over. So no operator has seen which data would be removed from the
+        // cluster.
         wait_if_marked(TAKEN_OVER)
     }
 }

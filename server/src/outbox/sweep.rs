@@ -22,7 +22,8 @@ pub(crate) struct Losses {
     pub(crate) messages: usize,
 }
 
-/// Counts what [`run`] would remove.
+/// Counts the cluster's keys and messages that the database has lost in a restore, without removing
+/// them.
 pub(super) async fn count(
     host: &impl Host,
     tables: &mut Tables,
@@ -38,7 +39,8 @@ pub(super) async fn count(
     Ok(losses)
 }
 
-/// Copies the lost items into the table `removed`, and then removes them from the cluster.
+/// Removes from the cluster the keys and messages that the database has lost in a restore. It first
+/// copies them into the table `removed`, so that an operator can recover them.
 pub(super) async fn run(
     host: &impl Host,
     tables: &mut Tables,
@@ -82,7 +84,8 @@ fn items(batches: &[Batch]) -> impl Iterator<Item = (&Place, &Item)> {
     batches.iter().flat_map(|batch| batch.items.iter().map(|item| (&batch.place, item)))
 }
 
-/// An item as the SQL function `lost` reads it.
+/// The JSON that identifies a key or message to the SQL function `lost`, which decides whether the
+/// database has lost it in a restore.
 fn identity(place: &Place, item: &Item) -> Value {
     match item {
         Item::Entry(found) => json!({ "room": target(place), "key": found.entry.key }),
@@ -93,7 +96,7 @@ fn identity(place: &Place, item: &Item) -> Value {
     }
 }
 
-/// An item as a row of the table `removed`.
+/// A key or message that is about to be removed from the cluster, as a row of the table `removed`.
 fn copy(place: &Place, item: &Item) -> Value {
     match item {
         Item::Entry(found) => json!({
@@ -126,5 +129,6 @@ impl fmt::Display for Losses {
     }
 }
 
-/// The most copies in one request. With the largest values, a request has about 25 MB.
+/// The most keys and messages that one request copies into the table `removed`. With the largest
+/// values, a request has about 25 MB.
 const COPIES_AT_ONCE: usize = 200;

@@ -45,9 +45,12 @@ pub(super) enum Verdict {
     },
 }
 
-/// Which later calls for the same room or user must wait in a lane too. A parked state change holds
-/// up all calls for its room. A parked message holds up only messages, because the room would
-/// otherwise keep showing values that the database has replaced.
+/// Which later calls for the same room or user must wait behind a call that is parked, which means
+/// set aside for a later retry.
+///
+/// A parked state change holds up all calls for its room. A parked message holds up only messages.
+/// If it held up state changes too, the room would keep showing values that the database has
+/// replaced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum Scope {
@@ -61,15 +64,19 @@ pub(super) struct Triage<'a, H> {
     /// A clone of the state, to which the calls that stay in the batch have been applied.
     database: Database,
     now_ms: u64,
-    /// Whether a call's commit may wait for the archive, instead of the call being parked. The
-    /// second argument is whether the call's target is in `linked`.
+    /// Whether a call for an archived room may wait in its commit until the room is loaded, instead
+    /// of being set aside for later. The second argument is whether the call's room or user shares
+    /// a transaction with another one.
     may_wait: &'a dyn Fn(&Call, bool) -> bool,
-    /// The rooms and users that share a transaction with another one.
+    /// The rooms and users for which the batch has a transaction that also has calls for another
+    /// room or user.
     linked: HashSet<&'a str>,
-    /// The lanes in which this pass has parked a call, each with the reason.
+    /// The rooms and users for which a call of this batch has been set aside for later, each with
+    /// the reason. Their later calls within the `Scope` must wait behind that call.
     lanes: HashMap<(Scope, &'a str), &'static str>,
-    /// The rooms with a change whose commit will wait for the archive. That change could not be
-    /// applied to the clone, so their later changes cannot be tried on it.
+    /// The archived rooms with a change that stays in the batch, and whose commit will wait for the
+    /// room to be loaded. That change could not be applied to the cloned state, so later changes of
+    /// these rooms cannot be tried on the clone.
     uncertain: HashSet<&'a str>,
 }
 
@@ -110,9 +117,9 @@ impl<'a, H: Host> Triage<'a, H> {
             return verdicts;
         }
 
-        // The transaction cannot stay whole, so its calls are tried one by one. Limits apply to a
-        // commit's result, so only each key's last change is tried, and changes that free space go
-        // first.
+        // The transaction cannot be applied as one commit, so its calls are tried one by one. Size
+        // limits apply to the state after a commit, and not to the steps within it. So only each
+        // key's last change is tried, and changes that free space go first.
         let mut keys = HashSet::new();
         let mut replaced = HashSet::new();
         let mut trials = Vec::new();
@@ -134,12 +141,14 @@ impl<'a, H: Host> Triage<'a, H> {
 
         for (call, verdict) in calls.iter().zip(&mut verdicts) {
             if let Some(parked) = self.follow_lane(call) {
-                // If one of a transaction's calls for a room is parked, the others that its lane
-                // covers wait with it, even those that were already decided.
+                // One of the transaction's calls for this room or user was set aside for later. The
+                // calls that must not overtake it are set aside too, even if the loop above has
+                // already decided otherwise.
                 *verdict = parked;
             } else if let Verdict::Refuse { deletes, .. } = verdict {
-                // The transaction may have set this key in an earlier call, which the clone has not
-                // seen. That value must be deleted too.
+                // An earlier call of this transaction may set the same key. That call stays in the
+                // batch, but was not tried on the cloned state. Its value would remain when the
+                // later `set` is refused, so the key must be deleted.
                 *deletes |= call.kind == Kind::Set && replaced.contains(&key_of(call));
             }
         }
@@ -184,8 +193,9 @@ impl<'a, H: Host> Triage<'a, H> {
 
     fn decide_without_memory(&mut self, call: &'a Call, commit: &Commit) -> Verdict {
         let is_overdue = call.waited.is_some_and(|waited| waited >= MEMORY_WAIT);
-        // A key from a repair or a refill is refused at once if it has no old value. Parking it
-        // would hold up the room's later calls for a key that no transaction has just set.
+        // A call without a transaction is a key that the outbox sends again by itself. If the
+        // cluster has no old value for it, refuse it at once. Setting it aside would hold up the
+        // room's later calls for a key that the application has not just changed.
         let is_repair = call.tx.is_none() && !self.may_have_value(call);
         if call.kind == Kind::Set && (is_overdue || is_repair) {
             return self.refuse(call, NO_MEMORY.to_owned(), entry_bytes(commit));
@@ -197,7 +207,8 @@ impl<'a, H: Host> Triage<'a, H> {
         let deletes = call.kind == Kind::Set && self.may_have_value(call);
         if deletes && let Some(id) = call.entry() {
             let deletion = Commit { changes: vec![(id, Mutation::Delete)], ..Commit::default() };
-            // The deletion fails if the room is archived. The next triage then parks it.
+            // The deletion fails if the room is archived. That can be ignored here, because the
+            // deletion returns as a call of the amended batch, and is then set aside for later.
             let _ = self.database.try_commit(&deletion, self.now_ms);
         }
         Verdict::Refuse { reason, bytes, deletes }
@@ -209,8 +220,8 @@ impl<'a, H: Host> Triage<'a, H> {
         Verdict::Park { lane, reason }
     }
 
-    /// If this pass has parked a call that this one must not overtake, returns the verdict that
-    /// parks it in the same lane.
+    /// If an earlier call of this batch was set aside for later and `call` must not overtake it,
+    /// returns the verdict that queues `call` behind it.
     fn follow_lane(&self, call: &Call) -> Option<Verdict> {
         let first = if call.kind == Kind::Notify { Scope::Notify } else { Scope::Room };
         [first, own_scope(call)].into_iter().find_map(|lane| {
@@ -239,7 +250,8 @@ impl<'a, H: Host> Triage<'a, H> {
     }
 }
 
-/// The lane in which a call waits if it cannot be applied itself.
+/// The kind of queue in which a call waits if it cannot be applied yet. State changes, room
+/// messages and notifications each have their own kind.
 const fn own_scope(call: &Call) -> Scope {
     match call.kind {
         Kind::Set | Kind::Delete => Scope::Room,
@@ -258,8 +270,8 @@ fn entry_bytes(commit: &Commit) -> Option<usize> {
     Some(RoomStates::ENTRY_BYTES + id.key.as_str().len() + value.as_str().len())
 }
 
-/// How long a `set` stays parked while the memory guard blocks it, and its room shows the old
-/// value. After that it is refused, and the old value is deleted.
+/// How long a `set` that the server has no memory for is set aside and retried. Its room shows the
+/// key's old value meanwhile. After this time the `set` is refused, and the old value is deleted.
 const MEMORY_WAIT: Duration = Duration::from_secs(5);
 
 const NO_MEMORY: &str = "the server is close to its memory limit (`memory_guard`); delete data or \

@@ -30,11 +30,12 @@ pub(super) struct Writer<'a, H> {
     /// cleared after one wait has timed out, because an outage of the archive would otherwise cost
     /// a timeout for each archived room.
     pub(super) is_patient: bool,
-    /// The current batch's time. Each commit carries it, so that the data can be found again after
-    /// a restore of the database. It is `None` if the log's format cannot store it.
+    /// When the database formed the current batch. Each commit carries this time, so that the
+    /// cluster can find the data of the batches that a restored database has lost. It is `None` if
+    /// the log's format cannot store it.
     pub(super) batch_us: Option<u64>,
-    /// The most commits to have in flight in the next pipeline. It shrinks after a failure, because
-    /// all commits after a failed one are wasted.
+    /// The most commits to have in flight at once. It shrinks after a failure, because each commit
+    /// depends on the previous one, so all commits after a failed one are wasted.
     depth: usize,
 }
 

@@ -19,8 +19,8 @@ use crate::context::Context;
 /// Waits until changed files have stopped changing, so that a half-written one is not examined.
 struct Settling<T> {
     /// The version of the files that was examined last. It is `None` after an error, so that the
-    /// files are examined again. The warning about the error then ends even if they return to the
-    /// earlier version.
+    /// files are examined again even if they are reverted to that version. Otherwise the warning
+    /// about the error would stay after such a revert.
     examined: Option<T>,
     seen: T,
     unchanged_checks: u8,

@@ -30,8 +30,8 @@ pub(crate) struct Webhook {
     pub(super) url: Url,
     pub(super) encoding: Encoding,
     pub(super) timeout: Duration,
-    /// The HTTP statuses with which the endpoint refuses an event for good, so that a `gap`
-    /// replaces it.
+    /// The HTTP statuses with which the endpoint refuses an event permanently. Such an event is not
+    /// retried, and the endpoint receives a `gap` event in its place.
     pub(super) refusals: Vec<u16>,
 }
 

@@ -202,7 +202,9 @@ impl Sender<'_> {
         Ok(())
     }
 
-    /// Posts a batch. Returns the refusal and the `gap` event if the batch may be skipped.
+    /// Posts a batch, and returns `None` if the endpoint accepts it. If the endpoint permanently
+    /// refuses a batch that cannot be divided, this returns the refusal and the `gap` event that
+    /// can be sent in the batch's place.
     async fn offer(
         &mut self,
         webhook: &Webhook,

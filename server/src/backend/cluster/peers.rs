@@ -118,7 +118,7 @@ pub(crate) const FROM_PEERS: usize = 64;
 const TO_PEER: usize = 1024;
 /// Capacity of the channel for incoming peer connections.
 pub(crate) const ARRIVALS: usize = 16;
-/// The fix for two servers without a common format.
+/// The advice that is added to the error when two servers have no format version in common.
 const VERSION_ADVICE: &str = "upgrade the older server without skipping a release, or stop all \
                               servers and start them with one version";
 

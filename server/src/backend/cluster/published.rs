@@ -39,8 +39,8 @@ pub(crate) struct Published {
     /// Lookups may be answered from `view` until this monotonic time, in microseconds. 0 means not
     /// at all.
     readable_until: AtomicU64,
-    /// When the read lease ends, in the same unit. Unlike `readable_until`, it is also set while
-    /// reads must wait for entries that are not committed yet.
+    /// When the read lease ends, in microseconds of the monotonic clock. Unlike `readable_until`,
+    /// it is also set while reads must wait for entries that are not committed yet.
     leased_until: AtomicU64,
     /// This server's role, leader and epoch as of the replica's last event loop iteration.
     leadership: ArcSwap<Leadership>,
@@ -422,7 +422,8 @@ impl Published {
                 .collect(),
         };
 
-        // Relay the peers' client URLs: each one's first in `urls`, and the rest in `further`.
+        // Pass on the client URLs that the other servers have reported. Each server's first URL
+        // goes into `report.urls`, and its other URLs into `report.further`.
         for (node, other) in &self.servers.load().others {
             let mut urls = other.reported().urls.clone().into_iter().map(|url| (*node, url));
             report.urls.extend(urls.next());

@@ -70,8 +70,8 @@ pub(super) struct Node {
     halt: Pending<()>,
     /// A snapshot being loaded from the store or another gateway.
     loading: Pending<Box<ReplicatedState>>,
-    /// The position from which to follow the log if no snapshot is available. Set only if the log
-    /// has all missing entries.
+    /// The log position after which to continue reading if no snapshot can be fetched. It is set
+    /// only if the log store still has all entries that this gateway lacks.
     fallback_after: Option<u64>,
     /// The local snapshot being written, which yields its log position.
     saving: Pending<Position>,
@@ -203,7 +203,9 @@ impl Node {
                 () = &mut halted, if is_joined && !halted.is_terminated() => WakeUp::Halted,
                 _ = self.halt.next() => WakeUp::Resumed,
                 finished = self.maintenance.next() => WakeUp::Maintained(finished),
-                // The log and the clients of a busy gateway are always ready, and would starve it.
+                // Snapshot requests are polled before log events and client input. On a busy
+                // gateway those two are always ready, so a snapshot request would otherwise never
+                // be served.
                 Some(to) = snapshot_requests.recv(), if snapshot_request.is_none() => WakeUp::Snapshot(to),
                 event = self.events.recv(), if is_joined && has_capacity => WakeUp::Log(event),
                 loaded = self.loading.next() => WakeUp::Loaded(loaded),
@@ -300,9 +302,11 @@ impl Node {
         }
     }
 
-    /// Tells the state machine that the other gateways have lost the store too, so that it keeps
-    /// the client connections. That does not apply if the store has lost entries, because the
-    /// clients have then seen a history that will not continue.
+    /// If the other gateways cannot reach the log store either, passes that fact to the state
+    /// machine, which then keeps the client connections open.
+    ///
+    /// This is skipped if the store has lost entries. The clients have then seen events that no
+    /// longer exist, so their connections must close.
     fn feed_shared_outage(&mut self) {
         let is_confirmed = self.published.is_outage_confirmed.swap(false, Ordering::Relaxed);
         if !is_confirmed || self.halt.0.is_some() {

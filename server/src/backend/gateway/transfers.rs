@@ -229,7 +229,9 @@ async fn request_peer(
         }
     };
     let stream = within(CONTACT_TIMEOUT, "connection", connecting).await??;
-    // The kernel accepts connections even for a frozen gateway, but cannot prove the secret.
+    // The kernel accepts TCP connections even for a frozen gateway. With a cluster secret, the
+    // completed handshake has shown that the gateway runs, so it gets the longer timeout to
+    // respond.
     let response_timeout = if secret.is_some() { STALL_TIMEOUT } else { CONTACT_TIMEOUT };
     download(stream, method, url, &base.key, response_timeout).await
 }
@@ -287,10 +289,12 @@ const CHECKPOINT: &str = "rollcall-checkpoint";
 /// Timeout for asking another gateway how far it has seen the log. It bounds how long an
 /// unreachable gateway delays this one's start.
 const CHECKPOINT_TIMEOUT: Duration = Duration::from_secs(1);
-/// Timeout for each step until another gateway has shown that it runs. The next one may be quicker.
+/// Timeout for each step of a request to another gateway, until that gateway has shown that it
+/// runs. It is short, because a different gateway may respond sooner.
 const CONTACT_TIMEOUT: Duration = Duration::from_secs(5);
-/// Timeout for each step after that. A gateway pauses for seconds while its clients reconnect, and
-/// starting over with another would only add to their load.
+/// Timeout for each step of a request to another gateway, once that gateway has shown that it runs.
+/// It is long, because a gateway can pause for seconds while many clients reconnect. Starting the
+/// download again from a different gateway would only add to the load.
 const STALL_TIMEOUT: Duration = Duration::from_secs(15);
 /// The interval between progress logs of a snapshot download.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);

@@ -34,7 +34,8 @@ pub(crate) struct Letter {
     pub(crate) token: Option<Token>,
 }
 
-/// The parts of a message that only `SendMessage` has.
+/// The sender's device and the optional recipient. Only a message that a member has sent with
+/// `SendMessage` has them, and a back end's published message does not.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Member {
     pub(crate) device: Device,
@@ -90,7 +91,7 @@ impl Envelope {
     }
 
     /// The name against which subscriptions by prefix are matched. It is `None` for a direct
-    /// message or one to a user, which they never receive.
+    /// message or a notification, because those subscriptions never receive either.
     pub(super) fn name(&self) -> Option<&str> {
         let Publication { username, user, .. } = &self.letter.publication;
         (user.is_none() && self.letter.recipient().is_none()).then(|| username.as_str())

@@ -58,8 +58,9 @@ impl Tables {
         rows.iter().map(|row| column(row, 0)).collect()
     }
 
-    /// Copies items into the table `removed` before a sweep removes them from the cluster.
-    /// Duplicates are ignored, because an interrupted sweep runs again.
+    /// Copies keys and messages that the database has lost in a restore into the table `removed`,
+    /// before they are removed from the cluster. Duplicates are ignored, because an interrupted
+    /// removal runs again.
     pub(in crate::outbox) async fn copy_removed(
         &mut self,
         Claim { term, batch }: Claim,
@@ -78,9 +79,10 @@ impl Tables {
     /// Lets delivery continue, and returns the time of the current batch. If `refill` is set, it
     /// first tells the database to send every key again.
     ///
-    /// Both steps must be one transaction. Starting a refill deletes waiting transactions. If the
-    /// relay failed between the steps, the next relay would repeat the sweep for lost data, and
-    /// would remove the messages of those transactions from the cluster as lost.
+    /// Both steps must be one transaction. The refill deletes the queued transactions that the
+    /// cluster may already have. Suppose that the relay failed after that step alone. The next
+    /// relay would search the cluster again for data that the database has lost, and would wrongly
+    /// remove the messages of the deleted transactions.
     pub(in crate::outbox) async fn resume(
         &mut self,
         Claim { term, batch }: Claim,

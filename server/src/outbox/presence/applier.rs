@@ -50,9 +50,9 @@ impl<'a> Applier<'a> {
         let mut rescan_at = clock::timer_now();
         loop {
             // The term identifies the current relay, and the database rejects requests with an old
-            // one. This round uses one term both to list the changes and to apply them. After a
-            // failover, the listed changes might no longer be the oldest of each name, so applying
-            // them must fail.
+            // one. Use one term both to list the changes and to apply them. If another relay takes
+            // over in between, it may apply some of the listed changes, so this relay's attempt
+            // must fail.
             let term = self.outbox.opened_term().await;
             // The query for due changes skips the ids below `floor`. `floor` is reset to 0
             // periodically, because a restored database can have changes with lower ids.

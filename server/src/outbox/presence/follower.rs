@@ -12,8 +12,9 @@ use serde::{Deserialize, Serialize};
 
 pub(super) struct Follower<'a> {
     prefixes: &'a [String],
-    /// The names that the table will have online once all entries so far are applied, with their
-    /// devices. The devices are kept as JSON, which takes a tenth of a map's memory.
+    /// The names that will be online in the presence table once all changes derived so far have
+    /// been applied, with their devices. The devices are kept as JSON, which takes a tenth of a
+    /// map's memory.
     known: HashMap<String, String>,
     /// The revision that `known` reflects. Without one, events cannot be replayed, and `known` must
     /// be compared with the whole directory.
@@ -48,8 +49,9 @@ impl<'a> Follower<'a> {
         self.known.insert(name.to_owned(), encode(devices));
     }
 
-    /// Adds an entry for each presence event up to the revision of `database`. Returns false if the
-    /// history lacks events of some prefix. The caller must then call [`Self::compare`].
+    /// Adds a table change to `entries` for each presence event since the last call, up to the
+    /// revision of `database`. Returns false if the history no longer has all events of a
+    /// configured prefix. The caller must then call [`Self::compare`].
     pub(super) fn replay<C: HistoryItem>(
         &mut self,
         database: &Database,

@@ -108,7 +108,8 @@ impl<'a, H: Host> Recorder<'a, H> {
                 self.heartbeat_at = now;
             }
 
-            // Many entries need several requests. Only the last one may declare the table current.
+            // A long list of changes is sent to the database in several requests. Only the last
+            // request may mark the presence table as up to date.
             let mut rest = &entries[..];
             while rest.len() > PAGE {
                 self.record(&rest[..PAGE], rest[PAGE - 1].revision, None).await?;
@@ -123,10 +124,11 @@ impl<'a, H: Host> Recorder<'a, H> {
         }
     }
 
-    /// Queues entries in the database, and stores `through` as the revision that they reach.
+    /// Queues changes for the presence table in the database, and stores `through` as the revision
+    /// up to which they are complete.
     ///
-    /// If no further entries are outstanding, `current_at` is the time at which that was
-    /// established. If it is recent, the request also declares the presence table current.
+    /// `current_at` is set if these are the last changes to send, and is the time at which they
+    /// were collected. If that time is recent, the request also marks the table as up to date.
     async fn record(
         &mut self,
         entries: &[Entry],
@@ -162,7 +164,7 @@ impl<'a, H: Host> Recorder<'a, H> {
     }
 }
 
-/// The most entries of one request.
+/// The most presence changes that one request sends to the database.
 const PAGE: usize = 2000;
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// The interval between heartbeats. After three intervals without one, the SQL function `is_online`

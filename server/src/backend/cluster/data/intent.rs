@@ -31,13 +31,14 @@ pub enum Tokens {
 }
 
 impl Intent {
-    /// Combines the two choices.
+    /// Combines the purpose of a restore with the choice of what happens to earlier tokens.
     #[must_use]
     pub const fn new(purpose: Purpose, tokens: Tokens) -> Self {
         Self { purpose, tokens }
     }
 
-    /// Records the choices in a backup's state. It may block for up to a second.
+    /// Records the restore's purpose and its choice about earlier tokens in a backup's state. If
+    /// those tokens are revoked, this blocks for up to a second.
     pub(super) fn record(self, backup: Directory) -> Directory {
         if backup.database().is_rehearsal() && self.purpose == Purpose::TakeOver {
             tracing::warn!(
@@ -53,9 +54,11 @@ impl Intent {
 }
 
 impl Tokens {
-    /// Records the choice in a state, and returns how long the caller must wait before it reports
-    /// success. A token's `iat` counts whole seconds, so tokens issued in the rest of this second
-    /// are refused too, and the caller waits until it is over.
+    /// Records in `state` whether the earlier tokens are revoked, and returns how long the caller
+    /// must wait before it reports success.
+    ///
+    /// A token's `iat` counts whole seconds, so a revocation also covers the tokens that are issued
+    /// in the rest of the current second. The wait lasts until that second is over.
     pub(crate) fn record(self, state: Directory) -> (Directory, Duration) {
         let Self::Revoke(ttl) = self else { return (state, Duration::ZERO) };
         let now_ms = clock::unix_millis();

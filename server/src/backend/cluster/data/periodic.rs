@@ -73,7 +73,8 @@ impl Source {
         Ok(Self { location: location.clone(), store: open_store(location)?, runtime })
     }
 
-    /// The folders that have backups, the most recent first.
+    /// One backup to restore for each archive folder that has backups, the most recent first. Each
+    /// cluster incarnation writes to a folder of its own.
     pub fn candidates(&self) -> Result<Vec<Candidate>, DataError> {
         let seals = self.wait(stored_backups::find(&self.store))?;
         Ok(seals.into_iter().map(|seal| Candidate { seal, before_ms: None }).collect())
@@ -93,8 +94,9 @@ impl Source {
         Ok(seal.map(|seal| Candidate { seal, before_ms: Some(time_ms) }))
     }
 
-    /// Reads a backup or, if it lacks parts, another one from its folder. The caller must show
-    /// [`Loaded::passed_over`] to the operator, because an earlier backup may lack writes.
+    /// Reads a backup. If some of its files are missing, this reads another backup from the same
+    /// archive folder instead. The caller must then show [`Loaded::passed_over`] to the operator,
+    /// because an earlier backup may lack writes.
     pub fn load(&self, candidate: &Candidate) -> Result<Loaded, DataError> {
         let mut seal = candidate.seal;
         let mut is_replaced = false;
@@ -145,7 +147,7 @@ impl Source {
         failure(&self.location, text)
     }
 
-    /// Reads and verifies a backup's state. Returns `None` if one of its parts is missing.
+    /// Reads and verifies a backup's state. Returns `None` if one of the backup's files is missing.
     fn read_parts(&self, seal: Seal) -> Result<Option<Loaded>, DataError> {
         let mut reader = Reader::new(&format!("the backup in folder {}", seal.id.folder));
         let damaged = |error| self.unusable(seal, error);
@@ -307,10 +309,11 @@ impl Loaded {
         (READ_BYTES / largest).clamp(1, READS) as usize
     }
 
-    /// The archive folders that the backup's cluster used earlier, the most recent first.
+    /// The archive folders that the backup's cluster wrote to before its last one, the most recent
+    /// first.
     ///
-    /// A restore starts a new folder. If that is why the cluster stopped using a folder, the folder
-    /// comes with the time at which the restored backup was taken, in Unix milliseconds.
+    /// A restore makes a cluster switch to a new folder. A folder that was left for that reason is
+    /// paired with the time of the backup that was restored, in Unix milliseconds.
     pub fn ancestors(&self) -> impl Iterator<Item = (String, Option<u64>)> {
         let old = self.directory.database().archive_status().old_folders.into_iter().rev();
         old.map(|OldFolder { folder, backup_at_ms, .. }| (folder.to_string(), backup_at_ms))

@@ -102,8 +102,8 @@ pub(super) fn install(
     let directory = intent.record(directory);
     memory::describe_restore(directory.database());
 
-    // The revision is raised with the backup's age, so that two restores of the same recent backup
-    // do not start at the same revision.
+    // Skip 1,024 revisions for each millisecond of the backup's age. Two restores of the same
+    // backup at different times then start at different revisions.
     let age_ms = clock::unix_millis().saturating_sub(head.taken_at);
     let directory = directory.skipping_revisions(age_ms << 10);
     let head = Backup { revision: directory.revision(), ..head.clone() };
@@ -115,8 +115,8 @@ pub(super) fn install(
         let is_new = std::fs::read_dir(root).is_ok_and(|entries| entries.count() == 1);
         let created = if is_new { root.to_owned() } else { root.join(folder) };
         // If the superuser runs the restore, give the new archive files to the owner of the data
-        // directory. Also try the owner of the archive's directory `root`, because the superuser
-        // may have just created the data directory, and so own it.
+        // directory. The superuser may have just created that directory, and so own it. For that
+        // case, also try the owner of the archive's top directory, `root`.
         give_to_owner(data_dir, &created);
         give_to_owner(root, &created);
     }

@@ -34,7 +34,7 @@ enum Head {
     Message,
     Listen(Scope),
     Unlisten(Scope),
-    /// Acknowledges this many further bytes.
+    /// Acknowledges this many bytes of frames, received since the previous acknowledgement.
     Received(usize),
 }
 
