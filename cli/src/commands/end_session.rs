@@ -79,7 +79,7 @@ const CLIENT_MARGIN: Duration = Duration::from_secs(1);
 
 const EXAMPLES: &str = "\
 EXAMPLES
-  On a server's machine, as the server's user (with TLS, use wss://localhost:7101):
+  On a server's machine, as the server's user (with TLS, use its certificate's name):
     rollcall end-session mallory --server ws://127.0.0.1:7101
 
   From another machine, with an admin token:

@@ -106,7 +106,7 @@ async fn membership_page() {
     cluster.wait_until_healthy(&[1, 3]).await;
     kill(&mut cluster, 2).await;
     cluster.shell_on(2, "rm -r data").await;
-    let adding = sample("membership", "member add 2").replace("\\\n", "");
+    let adding = sample("upgrades", "member add 2").replace("\\\n", "");
     let (serve, add) = adding.split_once('\n').expect("two commands");
     cluster.serve(2, &format!("{serve} --member 3=ws://10.0.0.3:7101/peer"));
     cluster.wait_for_status(2, "health").await;
@@ -116,7 +116,7 @@ async fn membership_page() {
     let serve = serve.replace("--id 2 --listen 10.0.0.2", "--id 4 --listen 10.0.0.4");
     cluster.serve(4, &format!("{serve} --member 4=ws://10.0.0.4:7101/peer"));
     cluster.wait_for_status(4, "health").await;
-    cluster.shell(&sample("membership", "member remove 3")).await;
+    cluster.shell(&sample("upgrades", "member remove 3")).await;
     cluster.wait_until_healthy(&[1, 2, 4]).await;
 
     cluster.shell("rollcall drain --over 1s --server wss://rollcall-2.example:7101").await;
@@ -125,7 +125,7 @@ async fn membership_page() {
     cluster.serve(9, &format!("{SERVE} --id 2"));
     cluster.wait_for_status(9, "health").await;
     cluster.wait_for_status(1, "leads").await;
-    cluster.shell(&sample("membership", "member move 2")).await;
+    cluster.shell(&sample("upgrades", "member move 2")).await;
     cluster.wait_until_healthy(&[1, 9, 4]).await;
 }
 

@@ -202,7 +202,7 @@ impl Production {
 /// The command of the package's service.
 pub(crate) const SERVE: &str = "rollcall serve --config rollcall.toml";
 
-/// The three servers, and the hosts to which `membership.md` adds and moves one.
+/// The three servers, and the hosts to which `upgrades.md` adds and moves one.
 const HOSTS: [u64; 5] = [1, 2, 3, 4, 9];
 const SINGLE_SERVER: &str = "docs/deployment/single-server.md";
 const CLUSTER: &str = "docs/deployment/cluster.md";
