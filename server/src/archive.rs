@@ -59,8 +59,8 @@ pub(crate) struct Archive {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Failure {
     /// The storage did not deliver the object, and there is no proof that the object is lost. The
-    /// storage may be down, or may be an outdated copy. It may also lack the object's whole folder,
-    /// as a wrong bucket would.
+    /// storage may be down, or may be an outdated copy. It may also lack the marker file that
+    /// identifies the object's folder, as a wrong bucket would.
     Unreachable,
     /// The object of this room is missing or corrupt.
     Damaged(RoomKey),

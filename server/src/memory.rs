@@ -121,10 +121,10 @@ impl Memory {
         self.pressure().ended_session_bytes()
     }
 
-    /// Whether the memory use has reached 88% of the limit, so that the server must also refuse new
-    /// users, joins, and events for a webhook that is behind. These take memory without adding
-    /// state or messages, so [`Self::admits`] would let them grow until the kernel kills the
-    /// server.
+    /// Whether the reserve is used up: the memory use has reached 88% of the limit, or the resident
+    /// size 92%. The server must then also refuse new users, joins, and events for a webhook that
+    /// is behind. These take memory without adding state or messages, so [`Self::admits`] would let
+    /// them grow until the kernel kills the server.
     pub(crate) fn lacks_reserve(&self) -> bool {
         self.is_full() && self.pressure().lacks_reserve
     }

@@ -22,10 +22,10 @@ pub const META_DEPTH: usize = 32;
 /// The default of the server setting `data_bytes`: the maximum size of a message's `data` as
 /// compact JSON, in bytes.
 pub const DATA_BYTES: usize = 16 * 1024;
-/// Maximum size of the single `POST` in which a closing page sends its last requests, in bytes.
+/// Maximum size of a one-shot `POST`, in which a closing page sends its last requests, in bytes.
 /// Browsers allow no more for requests that outlive their page.
 pub const ONE_SHOT_BYTES: usize = 64 * 1024;
-/// Maximum writes in the single `POST` in which a closing page sends its last requests.
+/// Maximum writes in a one-shot `POST`, in which a closing page sends its last requests.
 pub const ONE_SHOT_WRITES: usize = 512;
 /// The default of the server setting `session_messages_s`, which `Welcome` omits.
 pub const SESSION_MESSAGES_S: u64 = 50;

@@ -157,9 +157,10 @@ impl Store {
         })
     }
 
-    /// Lists all objects whose names start with `folder` and a slash, in any order. The stream ends
-    /// after an error. If the store is a local directory, this first removes the files that
-    /// abandoned uploads have left there.
+    /// Lists all objects whose names start with `folder` and a slash, in any order.
+    ///
+    /// The stream ends after an error. If the store is a local directory, this first removes the
+    /// files that abandoned uploads have left in the folder.
     #[must_use]
     pub fn list(&self, folder: &str) -> BoxStream<'static, Result<Listed, Error>> {
         let (store, folder) = (self.clone(), folder.to_owned());

@@ -70,8 +70,8 @@ impl Backups {
         self.known().newest
     }
 
-    /// For how many seconds a backup is kept after a newer one has replaced it, or 0 if it is not
-    /// kept.
+    /// For how many seconds a backup that is stored now is kept after a newer one has replaced it,
+    /// or 0 if it is not kept.
     pub(crate) fn keep_s(&self, context: &Context) -> Option<u32> {
         context.config.tuning.backup_keep_s.or_else(|| self.known().recorded_keep_s)
     }

@@ -51,8 +51,8 @@ pub(crate) struct DescribedOld {
     written_after_backup: Option<bool>,
     has_backups: bool,
     /// Whether this earlier archive folder must not be deleted yet, because a restore could still
-    /// need it. That is so while the cluster has no backup in its current folder, or has one that
-    /// refers to objects in earlier folders.
+    /// need it. That is so while a backup in the current folder refers to objects in earlier
+    /// folders, or while a cluster that needs backups has none in its current folder.
     awaits_backup: bool,
 }
 

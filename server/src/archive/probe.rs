@@ -69,8 +69,8 @@ async fn check(storage: &Storage, backend: &dyn Backend, context: &Context, prob
 
 /// Checks that the storage is this cluster's and not an outdated copy.
 ///
-/// The archiver regularly stores a new test object (canary), which every server must confirm that
-/// it can read. The returned boolean is whether this server has found that object.
+/// The archiver regularly stores a new test object (canary), and each server reports whether it can
+/// read it. The returned boolean is whether this server has found such a pending canary.
 async fn read(storage: &Storage, probe: Probe) -> (Result<(), String>, bool) {
     let access = storage.check(probe).await;
     let Some(pending) = probe.pending.filter(|_| access.is_ok()) else { return (access, false) };

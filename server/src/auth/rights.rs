@@ -127,8 +127,8 @@ impl Claimed {
 }
 
 /// Normalizes the permission lists in each element of `room_groups`, and removes their invalid
-/// entries. Refuses an element that is an array, because serde would assign the array's values to
-/// the struct's fields in order.
+/// entries. Refuses an element that is not an object, because serde would assign an array's values
+/// to the struct's fields in order.
 fn normalize_groups(groups: &mut Value, ignored: &mut Option<String>) -> Result<(), String> {
     for group in groups.as_array_mut().into_iter().flatten() {
         let Value::Object(fields) = group else {

@@ -63,9 +63,9 @@ pub(super) async fn check_log(context: &Context, stored: &Stored) -> Result<(), 
     Ok(())
 }
 
-/// Fails if the archive has backups while this existing cluster has no data, because the cluster
-/// has then probably replaced one that was lost. A cluster that already uses this archive passes
-/// the check.
+/// Like [`check`], but for an existing cluster that has [no data](Directory::is_blank). It fails if
+/// the archive has backups, because the cluster has then probably replaced one that was lost. A
+/// cluster that already uses this archive passes the check.
 pub(super) async fn check_blank(
     config: &Config,
     cluster: ClusterId,

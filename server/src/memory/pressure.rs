@@ -43,9 +43,9 @@ pub(super) struct Pressure {
     may_refuse: bool,
     latest: Option<Sample>,
     level: Level,
-    /// Whether the memory use has reached `RESERVE_PERCENT` of the limit. Unlike
-    /// [`Self::has_reserve`], this has hysteresis: it stays set until the use is
-    /// [`HYSTERESIS_PERCENT`] below that threshold.
+    /// Whether the memory use has reached `RESERVE_PERCENT` of the limit, or the resident size
+    /// `MAX_PERCENT`. Unlike [`Self::has_reserve`], the first test has hysteresis: it holds until
+    /// the use is [`HYSTERESIS_PERCENT`] below its threshold.
     pub(super) lacks_reserve: bool,
     /// The size of the state and messages when the memory became full. After a deletion, writes may
     /// grow back to this size even though the memory is still full. They must, because the history

@@ -162,8 +162,9 @@ impl<'a, H: Host> Relay<'a, H> {
     /// Takes over delivery from any earlier relay, whose requests the database and the cluster then
     /// reject, and finds where delivery continues.
     ///
-    /// If the database has lost data, this removes that data from the cluster too (a *sweep*). If
-    /// either side has lost data, it makes the database send every key again (a *refill*).
+    /// If the database has lost data, this removes that data from the cluster too (a *sweep*), or
+    /// fails if an operator must confirm that first. If either side has lost data, it makes the
+    /// database send every key again (a *refill*).
     async fn open(&mut self) -> Result<(), String> {
         let cluster = self.host.cluster_id();
         if cluster.is_empty() {
@@ -240,10 +241,10 @@ impl<'a, H: Host> Relay<'a, H> {
         let address = self.outbox.primary.address();
         let cluster = Cluster { id, address: &address, record: database.outbox() };
 
-        // The relay waits for an operator only if continuing could do harm. That is so if the
-        // cluster has data from the outbox, which could be removed. It is also so if a presence
-        // table is configured, because the relay's rows would collide with those that a running
-        // restore of the database is about to load.
+        // Some of the reasons to wait for an operator apply only if the cluster has data from the
+        // outbox, which could be removed. A configured presence table counts as such data.
+        // Otherwise the relay's rows would collide with those that a running restore of the
+        // database is about to load.
         let has_marks = || !self.outbox.presence.is_empty() || database.has_marks();
         match restore::decide(&cluster, opened, has_marks) {
             Start::Deliver => Ok(None),

@@ -42,8 +42,8 @@ objects! {
         pub counts: Vec<CountAfter>,
         /// The number of messages at which counting stops in each room, 1 to 100; defaults to 99.
         pub max: Option<u32>,
-        /// The reader's name, without a room. If the reader sent one of the messages that would be
-        /// counted, only the messages after the newest such one are counted.
+        /// The reader's name, without a room. If the reader sent one of the room's recent messages,
+        /// only the messages after the newest such one are counted.
         pub by: Option<Username>,
         /// Whether to also report each room's `listeners`, the number of connections that subscribe
         /// to its messages.

@@ -102,8 +102,8 @@ objects! {
         /// With `counts`: the number of messages at which counting stops in each room, 1 to 100;
         /// defaults to 99.
         pub max: Option<u32>,
-        /// With `counts`: the reader's name, without a room. If the reader sent one of the messages
-        /// that would be counted, only the messages after the newest such one are counted.
+        /// With `counts`: the reader's name, without a room. If the reader sent one of the room's
+        /// recent messages, only the messages after the newest such one are counted.
         pub by: Option<Username>,
         /// With `counts`: whether to also count each room's `listeners`.
         pub listeners: Option<bool>,

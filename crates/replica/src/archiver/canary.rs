@@ -268,8 +268,11 @@ impl Archiver {
     }
 
     /// Records in the replicated log whether the archiver is stalled, that is whether it has waited
-    /// too long for its storage to pass a test. If another running server may have working storage,
-    /// this server resigns as leader or coordinator instead.
+    /// too long for its storage to pass a test.
+    ///
+    /// If it is stalled or outvoted, and another running server may have working storage, this
+    /// server resigns as leader or coordinator instead, provided that the log allows a resignation
+    /// now.
     pub(super) fn watch_canaries(&mut self, view: View<'_>, may_work: bool) {
         let head = view.head();
         let now_ms = self.now_ms;

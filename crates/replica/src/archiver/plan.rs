@@ -481,7 +481,8 @@ const CANDIDATES: usize = 4096;
 /// The pause between two rankings of a budget's rooms is at least one millisecond for every this
 /// many rooms in memory.
 const RANKED_PER_MS: usize = 200;
-/// The most archived rooms that the periodic scan examines in one poll of the archiver.
+/// The most rooms that the periodic scan, or the search for expiring archived state, examines in
+/// one poll of the archiver. The scan counts a room's state and its messages separately.
 const SCANNED_AT_ONCE: usize = 4096;
 /// The most rooms that may be queued for a rewrite because their edits of archived messages
 /// (patches) take too much memory.

@@ -132,7 +132,7 @@ impl Erasure {
     /// subscriptions from replaying the erased content.
     ///
     /// This comes before the deletions, so that it still happens if they fail because an archived
-    /// object is missing.
+    /// object is missing or corrupt.
     async fn announce(&self, tally: &Tally) -> Result<(), String> {
         if !tally.is_dry_run() {
             let erasure = AnnouncedErasure {

@@ -1,6 +1,7 @@
 //! `POST /archive/new-folder`: makes the cluster stop writing archived objects under their current
-//! name prefix in the storage (its folder), and start a new one. An operator does this after
-//! deliberately restoring the storage or a disk.
+//! name prefix in the storage (its folder), and start a new one.
+//!
+//! An operator does this after deliberately restoring the storage or a disk.
 
 use hyper::{StatusCode, Uri};
 use rollcall_replica::archive::abandon_folder;

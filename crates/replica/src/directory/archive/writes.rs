@@ -191,8 +191,9 @@ impl Database {
     }
 
     /// The number of rooms with an archive (`archive_bytes`) in which this write stores state
-    /// although the room has none in memory, or a message although it has none in memory. The
-    /// archiver must later upload an object for each.
+    /// although the room has none in memory, or a message although it has none in memory.
+    ///
+    /// The archiver must later upload an object for each.
     pub fn new_rooms<'a>(&self, write: impl Into<Footprint<'a>>) -> usize {
         if !self.rules().has_archive() {
             return 0;

@@ -95,8 +95,10 @@ impl Source {
     }
 
     /// Reads a backup. If some of its files are missing, this reads another backup from the same
-    /// archive folder instead. The caller must then show [`Loaded::passed_over`] to the operator,
-    /// because an earlier backup may lack writes.
+    /// archive folder instead.
+    ///
+    /// The caller must then show [`Loaded::passed_over`] to the operator, because an earlier backup
+    /// may lack writes.
     pub fn load(&self, candidate: &Candidate) -> Result<Loaded, DataError> {
         let mut seal = candidate.seal;
         let mut is_replaced = false;

@@ -1,6 +1,7 @@
-//! `POST /archive/recover`: rebuilds archived objects that are missing or corrupt. A cluster writes
-//! its objects under one name prefix (folder) of the storage at a time, and the folders that it
-//! used earlier may still hold copies of the data.
+//! `POST /archive/recover`: rebuilds archived objects that are missing or corrupt.
+//!
+//! A cluster writes its objects under one name prefix (folder) of the storage at a time, and the
+//! folders that it used earlier may still hold copies of the data.
 
 use std::cell::Cell;
 use std::sync::Arc;
