@@ -1,4 +1,5 @@
-// The Who view's rows that show, set and lift the block of each token subject.
+// The rows of the console's Who view that show whether a token subject is blocked, with a button to block or unblock
+// it.
 
 import { ask } from "./call.js";
 import { el, userText } from "./dom.js";

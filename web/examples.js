@@ -79,7 +79,7 @@ export function showRows(list, keys, createRow) {
 /** @returns {Record<string, string | undefined>} */
 function openStorage() {
   try {
-    // Some browsers refuse only the writes.
+    // Test a write, because some browsers let a page read `sessionStorage` but throw when it writes.
     sessionStorage.setItem("probe", "");
     sessionStorage.removeItem("probe");
     return sessionStorage;
@@ -88,7 +88,10 @@ function openStorage() {
   }
 }
 
-/** The state of the page's history entry outlasts a reload too, and is not part of the URL. */
+/**
+ * A substitute for `sessionStorage` that keeps its values in `history.state`, which also survives a reload and is not
+ * part of the URL.
+ */
 function openHistoryState() {
   /** @type {Record<string, string | undefined>} */
   const values = { ...history.state };

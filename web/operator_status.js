@@ -28,8 +28,8 @@ export function withOperatorProblems(status, full) {
 
   const merged = { ...status };
   for (const list of ["archive_faults", "write_faults", "warnings"]) {
-    // Ignore `store_unavailable` here. The gateway that served the page may have lost its log store while the gateway
-    // of the console's connection still works.
+    // Ignore `store_unavailable` in the operator's status. That status comes from the gateway that served the page,
+    // which may have lost its log store while the console's WebSocket is connected to another gateway that still works.
     const theirs = problems(full[list]).filter(({ code }) => code !== "store_unavailable");
     const others = problems(status[list]).filter(({ code }) => !theirs.some((problem) => problem.code === code));
     merged[list] = [...theirs, ...others];

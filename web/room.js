@@ -147,7 +147,8 @@ export class Room {
       await subscribe(true, "");
     } catch (caught) {
       const error = /** @type {Error & { code: string }} */ (caught);
-      // State and messages are archived separately, so the history may be intact.
+      // The room's state may be unreadable in the archive. Messages are archived separately and may be intact, so
+      // subscribe again without the state.
       if (error.code === "internal" && !this.#feed) await subscribe(false, "Unavailable.").catch(() => {});
       if (visit === this.#visit) this.#fail(error);
     }
@@ -214,5 +215,8 @@ export class Room {
   }
 }
 
-/** Error codes after which subscribing is tried again. `internal` ends when a lost object is recovered or discarded. */
+/**
+ * Error codes after which subscribing is tried again. `internal` is among them because a lost object of the archive
+ * causes it only until that object is recovered or discarded.
+ */
 const TEMPORARY = ["no_quorum", "overloaded", "rate_limited", "timeout", "unreachable", "internal"];

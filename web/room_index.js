@@ -1,5 +1,6 @@
-// What is known about rooms: members from the console's subscription, and usage and state sizes by polling.
-// While a large cluster's users are deferred, the polled pages also supply the numbers of members.
+// The console's data about rooms. Members come from its presence subscription, and usage and state sizes from polling.
+// In a large cluster, the console does not download the users until asked to ("deferred"). Until then, the polled room
+// lists also supply the numbers of members.
 
 import { reason } from "./call.js";
 import { roomOf } from "./store.js";
@@ -28,9 +29,15 @@ import { roomOf } from "./store.js";
 
 /** The most rooms that one request returns. */
 export const PAGE = 1000;
-/** A room counts as full from this share of its limit, because writes are refused before the limit is reached. */
+/**
+ * The console shows a room as full once its state reaches this percentage of its size limit, because writes are refused
+ * before the limit is reached.
+ */
 const FULL_PERCENT = 90;
-/** The time between requests for a ranking. A server with many rooms refreshes it less often. */
+/**
+ * The time between requests for the server's ranking of the top rooms by a column of the room list. A server with many
+ * rooms recomputes that ranking less often than this.
+ */
 const RANKING_MS = 5000;
 
 export class RoomIndex {

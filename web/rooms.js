@@ -127,8 +127,8 @@ export class Rooms {
     const states = new Map(largest?.map((state) => [state.room, state]));
     const prefix = this.#prefix;
     const figure = FIGURES[this.#sort];
-    // Break ties by recent activity, as the server's ranking does. Another order would show rooms that the ranking left
-    // out, whose usage is unknown.
+    // Sort rooms with equal values by recent activity, as the server does when it picks the top rooms for a column.
+    // With another tie-break, the list would show rooms that the server did not pick, and whose usage it did not send.
     const isRanked = this.#listing?.rankedAt && this.#sort !== "room";
     const activity = (/** @type {Row} */ row) => (isRanked && row.usage?.last_revision) || 0;
     return [...new Set([...(sizes ?? members).keys(), ...(usage?.keys() ?? []), ...states.keys()])]

@@ -2,7 +2,8 @@
 
 /// Maximum size of one WebSocket message in either direction, in bytes.
 pub const MESSAGE_BYTES: usize = 256 * 1024;
-/// The smallest `part_bytes` that a client may request.
+/// The smallest `part_bytes` that a client may request in `Hello`. That field is the preferred size
+/// of the parts into which the server splits a large response.
 pub const MIN_PART_BYTES: usize = 1024;
 /// Maximum length of a username or prefix, in bytes.
 pub const USERNAME_BYTES: usize = 128;
@@ -37,14 +38,16 @@ pub const MESSAGES: u32 = 1000;
 pub const EVENT_BYTES: usize = 200;
 /// Maximum length of a reaction's key, in bytes. The variation selector U+FE0F does not count.
 pub const REACTION_KEY_BYTES: usize = 32;
-/// Maximum size of one message's reactions in log format 7, in bytes. Each key and each name under
-/// it counts its length plus one.
+/// Maximum size of one message's reactions in format 7 of the replicated log, in bytes. Each
+/// reaction key (such as an emoji), and each name of a user who reacted with it, counts as its
+/// length plus one.
 pub const REACTION_BYTES: usize = 16 * 1024;
 /// Maximum size of one message's reactions as JSON from log format 8, in bytes.
 pub const REACTION_JSON_BYTES: usize = 96 * 1024;
-/// Maximum names that a summary lists for one reaction key.
+/// Maximum names of reacting users that the summary of a message's reactions lists for one reaction
+/// key, such as an emoji.
 pub const REACTION_SUMMARY_NAMES: usize = 3;
-/// Maximum reactions of one name to one message.
+/// Maximum reactions that one username can add to one message.
 pub const REACTIONS_PER_NAME: usize = 8;
 /// The highest `max` of a request that counts each room's messages. `max` is the number of messages
 /// at which counting stops.
@@ -63,7 +66,8 @@ pub const STATE_PREFIXES: usize = 64;
 pub const COMMIT_CONDITIONS: usize = 1000;
 /// Maximum changes in one commit.
 pub const COMMIT_CHANGES: usize = 1000;
-/// Maximum increments in one commit. Their new values are stored to answer retries.
+/// Maximum changes in one commit that increment a number in room state. The cluster stores the
+/// resulting numbers, so that a retry of the commit gets the same response.
 pub const COMMIT_INCREMENTS: usize = 100;
 /// The largest magnitude of an increment and of its result: 2^53−1, as for [`REQUEST_ID`].
 pub const SAFE_INTEGER: u64 = (1 << 53) - 1;
@@ -82,7 +86,8 @@ pub const RESERVED_NAME_BYTES: usize = 512;
 /// The username prefix that a cluster reserves for Pusher clients when its first Pusher app is
 /// configured.
 pub const RESERVED_PREFIX: &str = "$pusher/";
-/// The room in which the relay of a PostgreSQL outbox records its progress.
+/// The room in which Rollcall records how far it has relayed a PostgreSQL outbox: a table in which
+/// an application's transactions leave messages for Rollcall to publish.
 pub const OUTBOX_ROOM: &str = "$outbox";
 /// Maximum usernames in one lookup or subscription.
 pub const USERNAMES: usize = 1000;

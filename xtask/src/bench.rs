@@ -156,7 +156,8 @@ fn overload(workspace: &Workspace, args: Vec<String>) -> Result<ExitCode> {
 /// Runs the Node.js benchmark in the directory `name` of `bench`.
 fn scripts(workspace: &Workspace, name: &str, args: Vec<String>) -> Result<ExitCode> {
     let node = node(workspace)?;
-    // The scripts import the packages by name, so they must be beside them.
+    // The scripts import npm packages by name, so copy them next to the `node_modules` directory,
+    // where Node.js looks for those packages.
     let packages = packages(workspace)?;
     for dir in SCRIPT_DIRS {
         web::sync_dir(&packages.with_file_name(dir), &read_scripts(workspace, dir)?)?;

@@ -109,8 +109,8 @@ fn bundled() -> impl Iterator<Item = Example> {
     Example::value_variants().iter().copied().filter(|example| *example != Example::Dispatch)
 }
 
-/// Type-checks the AI example against the packed client. Its other dependencies are among the
-/// locked tools.
+/// Type-checks the `ai-chat` example against the built npm package of the client. The example's
+/// other dependencies are installed with the pinned JavaScript tools, in a parent directory.
 pub(crate) fn check_ai_chat(workspace: &Workspace) -> Result {
     let project = workspace.root.join(AI_PROJECT);
     let files = [

@@ -13,9 +13,11 @@ use crate::web::{self, Files};
 use crate::workspace::Workspace;
 use crate::{javascript, pages, tools};
 
-/// Writes the tarball, and unpacks it beside itself, so that tests and linters see exactly the code
-/// that is shipped. Only `dist` adds the third-party notices, because their tool takes a minute to
-/// install.
+/// Writes the npm package's tarball and unpacks it into a directory next to it, so that tests and
+/// linters see exactly the code that is shipped.
+///
+/// Only `cargo xtask dist` adds the third-party licence notices, because the tool that collects
+/// them takes a minute to install.
 pub(crate) fn run(workspace: &Workspace) -> Result {
     require_node()?;
     let (tarball, dir) = (tarball(workspace), package_dir(workspace));
@@ -51,8 +53,9 @@ pub(crate) fn pack(workspace: &Workspace, dir: &Path, mut files: Files) -> Resul
     compress(dir, TARBALL)
 }
 
-/// Adds the Yjs entries for `require`, with copies of their modules that use the CommonJS build of
-/// Yjs. The reason is in `client-wasm/commonjs/select.cjs`.
+/// Adds the entry points with which `require` loads the client's Yjs integration. They use copies
+/// of the integration's modules that import the CommonJS build of Yjs. The reason is in
+/// `client-wasm/commonjs/select.cjs`.
 fn add_commonjs(workspace: &Workspace, files: &mut Files) -> Result {
     let mut copies = web::read_all(&workspace.root.join("client-wasm/commonjs"), &COMMONJS)?;
     for (path, content) in files.iter() {
@@ -168,8 +171,9 @@ fn manifest(repository: Option<Value>) -> String {
         repository.map(|value| format!("\n  \"repository\": {value},")).unwrap_or_default();
     let version = env!("CARGO_PKG_VERSION");
     let entries = ENTRIES.map(|(entry, file)| {
-        // These entries have a CommonJS build for Node.js. A bundler gets the ES module even for
-        // `require`, as it does from Yjs itself.
+        // An entry point in `COMMONJS` also has a CommonJS build, which Node.js loads for
+        // `require`. The `module` condition gives a bundler the ES module even for `require`, as
+        // the Yjs package does for its own modules.
         let required = if COMMONJS.contains(&format!("{file}.cjs").as_str()) {
             format!(
                 r#" "module": "./{file}.js", "node": {{ "require": "./commonjs/{file}.cjs" }},"#

@@ -15,9 +15,11 @@ pub(crate) const MANUAL: &str = "docs/SUMMARY.md";
 /// The table of contents of the contributors' book.
 pub(crate) const CONTRIBUTORS: &str = "docs/internals/SUMMARY.md";
 
-/// The pages in every client package: the behaviour of all clients, and what else a private chat
-/// needs. That includes the JavaScript client, which web pages use with any back end, and its
-/// server page, which defines a token's options.
+/// The documentation pages that every client package includes: those on the behaviour of all
+/// clients, and the others that a developer needs to build a private chat.
+///
+/// The JavaScript client's page is among them, because web pages use that client with a back end in
+/// any language. So is `javascript-server.md`, because it defines a token's options.
 const COMMON: [&str; 22] = [
     "docs/clients/javascript-server.md",
     "docs/clients/javascript.md",
@@ -43,7 +45,7 @@ const COMMON: [&str; 22] = [
     "docs/reference/limits.md",
 ];
 
-/// The title and the summary with which an index begins.
+/// The title and the summary that begin an index of the documentation in the `llms.txt` format.
 const INDEX_HEAD: &str = "# Rollcall\n\n\
     > Rollcall is a WebSocket server for presence, pub/sub messaging and shared room state, with clients for \
     JavaScript, Python and Rust.\n";
@@ -135,7 +137,8 @@ fn resolve(page: &str, link: &str) -> String {
 /// Replaces the target of each relative link and image. Where `change` returns `None`, a link
 /// becomes its text and an image is dropped.
 fn relink(page: &str, change: impl Fn(&str) -> Option<String>) -> String {
-    // Code blocks and code spans match too, so that nothing inside them is taken for a link.
+    // The pattern also matches whole code blocks and code spans, which are then left unchanged.
+    // Text inside them that looks like a link is therefore never rewritten.
     static LINK: LazyLock<Regex> = LazyLock::new(|| {
         let link = r"(?<image>!?)\[(?<text>(?:[^\[\]`]|`[^`]*`)*)\]\((?<target>[^:) ]+)\)";
         Regex::new(&format!("(?ms)^ *```.*?^ *```|`[^`]*`|{link}")).expect("the pattern is valid")

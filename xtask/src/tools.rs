@@ -140,7 +140,8 @@ pub(crate) fn has_static_glibc(workspace: &Workspace) -> bool {
         && output("cc -print-file-name=libc.a").starts_with('/')
 }
 
-/// Ensures that the tools for building a network of namespaces are on the `PATH`.
+/// Ensures that the tools for connecting Linux network namespaces into a test network are on the
+/// `PATH`.
 pub(crate) fn namespaces(workspace: &Workspace) -> Result {
     let programs = ["ip", "unshare", "nsenter", "mount", "curl"];
     ensure_on_path(workspace, "the pods test", &programs, "iproute2 util-linux mount curl")
@@ -196,7 +197,8 @@ pub(crate) fn strace(workspace: &Workspace) -> Result {
 
 /// Ensures that Node.js and npm are on the `PATH`.
 pub(crate) fn node(workspace: &Workspace) -> Result {
-    // If Node.js did not come from Debian, Debian's npm package brings in a second copy.
+    // If `node` is already installed, ask only for `npm`. Debian's `npm` package still installs a
+    // second Node.js if the existing one did not come from Debian.
     let packages = if on_path("node") { "npm" } else { "nodejs npm" };
     ensure_on_path(workspace, "the npm package", &["node", "npm"], packages)
 }
@@ -399,8 +401,8 @@ pub(crate) fn virtualenv(workspace: &Workspace, name: &str, packages: &[&str]) -
     Ok(python)
 }
 
-/// Returns the directory from which all virtual environments import pip, because installing it
-/// takes seconds.
+/// Returns the directory of the one copy of pip that all virtual environments import. Installing
+/// pip into each environment would take seconds every time.
 fn shared_pip(workspace: &Workspace) -> Result<String> {
     let root = &workspace.root;
     let dir = root.join("target/tools/pip");
@@ -516,8 +518,8 @@ pub(crate) fn bundle_licenses(workspace: &Workspace) -> Result<String> {
     BUNDLE_LICENSES
         .task(workspace)?
         .args(["--format", "json", "--prefer", "MIT"])
-        // Silence its warnings, which concern crates that are not shipped, and missing texts that
-        // the caller supplies.
+        // Silence the warnings of cargo-bundle-licenses. They concern either crates that are not
+        // shipped, or missing licence texts that this function's caller supplies.
         .env("RUST_LOG", "error")
         .output(&workspace.root)
 }

@@ -24,7 +24,8 @@ const SOURCES: [&str; 8] = [
     "tsconfig.json",
 ];
 
-/// The program in `client-wasm/types/conformance`.
+/// The files of the program in `client-wasm/types/conformance`, which compares the npm package's
+/// code with its type declarations.
 const CONFORMANCE: [&str; 6] =
     ["intended.js", "main.js", "options.js", "program.js", "samples.js", "signatures.js"];
 
@@ -39,7 +40,8 @@ pub(crate) fn run(workspace: &Workspace) -> Result {
     let project = workspace.root.join("target/types");
     create_project(workspace, &project)?;
     let compiler = javascript::package(workspace, "typescript/bin/tsc").display().to_string();
-    // A declaration of `AppTypes` applies to its whole program, so each has a project of its own.
+    // A declaration of the `AppTypes` interface applies to everything that is compiled with it.
+    // Each test program that declares it therefore has its own TypeScript project file.
     let declared = ["declared.json", "manual.json"].map(|it| (it, ENVIRONMENTS[0]));
     for (settings, environment) in ENVIRONMENTS.map(|it| (".", it)).into_iter().chain(declared) {
         Task::new("node")
@@ -52,10 +54,10 @@ pub(crate) fn run(workspace: &Workspace) -> Result {
     conformance(workspace)
 }
 
-/// Compares each entry's code with its declarations.
+/// Compares the code of each entry point of the npm package with its type declarations.
 fn conformance(workspace: &Workspace) -> Result {
-    // Next to the tools, the program and the package can import TypeScript and the peer
-    // dependencies.
+    // Install the comparison program and the npm package among the installed JavaScript tools. From
+    // there, they can import TypeScript and the package's peer dependencies.
     let project = javascript::package(workspace, "../conformance");
     let sources = workspace.root.join("client-wasm/types/conformance");
     let mut files = web::read_all(&sources, &CONFORMANCE)?;

@@ -86,8 +86,9 @@ fn build(workspace: &Workspace) -> Result<Files> {
     Ok(files)
 }
 
-/// Bundles the served entries that the core does not load. The elements import the `rollcall.js`
-/// beside them, so that they share it with the page's own scripts.
+/// Bundles `elements.js` and `retry.js`, which the server serves but the main bundle,
+/// `rollcall.js`, does not load. `elements.js` imports the `rollcall.js` next to it, so that the
+/// HTML elements and the page's own scripts share one copy of the client.
 fn take_optional_entries(modules: &mut Files) -> Result<Files> {
     let client = modules.get_mut("elements/client.js").ok_or("elements/client.js is missing")?;
     let location = [("\"rollcall-client\"".to_owned(), "\"./core.js\"".to_owned())];
@@ -101,8 +102,9 @@ fn take_optional_entries(modules: &mut Files) -> Result<Files> {
     let elements = import.to_owned() + &bundler.bundle("elements.js")?;
     let retry = bundler.bundle("retry.js")?;
 
-    // Remove these modules before the core is bundled. The bundler numbers all modules, so they
-    // would make the core's generated names longer.
+    // Remove the modules of these two bundles before the main bundle is built. The bundler
+    // generates names by numbering all modules, so extra ones would lengthen the main bundle's
+    // names.
     let prefixes = ["elements", "retry.", "common/retries."];
     modules.retain(|name, _| !prefixes.iter().any(|prefix| name.starts_with(prefix)));
     Ok([("elements.js".to_owned(), elements.into()), ("retry.js".to_owned(), retry.into())].into())
@@ -152,8 +154,9 @@ fn compile(workspace: &Workspace) -> Result<PathBuf> {
     // Build only the `cdylib`. If an `rlib` is built too, cargo links without LTO and the module is
     // twice as large.
     cargo("rustc --lib --crate-type cdylib")
-        // A small stack suffices, because the client does not recurse. Static data follows the
-        // stack in WebAssembly memory, so its addresses also encode in fewer bytes.
+        // A small stack suffices, because the client does not recurse. It also shrinks the module:
+        // static data lies after the stack in WebAssembly memory, so a smaller stack gives that
+        // data lower addresses, which encode in fewer bytes.
         .args(["--", "-Clink-arg=-zstack-size=262144"])
         .run(&workspace.root)?;
     Ok(workspace.target.join("wasm32-unknown-unknown/wasm/rollcall_client_wasm.wasm"))
@@ -163,8 +166,8 @@ fn compile(workspace: &Workspace) -> Result<PathBuf> {
 pub(crate) const PACKAGE: [&str; 4] =
     ["--package", "rollcall-client-wasm", "--target", "wasm32-unknown-unknown"];
 
-/// A cargo command on the browser client. Commands with the same settings share their compiled
-/// macros.
+/// A cargo command for the browser client. All such commands use the same settings, so that they
+/// reuse each other's compiled procedural macros.
 pub(crate) fn cargo(command: &str) -> Task {
     let task = Task::words(&format!("cargo {command} --locked --profile wasm")).args(PACKAGE);
     let home = std::env::var_os("CARGO_HOME").map(PathBuf::from);
@@ -225,8 +228,11 @@ fn bindings(module: &Path) -> Result<Files> {
     ]))
 }
 
-/// The bindings cache views of the module's memory, and expect growth to detach the old buffer.
-/// polywasm cannot detach a buffer on Hermes, so these replacements compare the buffers instead.
+/// Replacements in wasm-bindgen's JavaScript, for its checks of whether the memory has grown.
+///
+/// That code caches views of the module's memory, and expects growth to detach the old buffer. On
+/// React Native's engine, Hermes, the WebAssembly polyfill polywasm cannot detach a buffer. The new
+/// checks therefore compare the cached buffer with the current one.
 const GROWTH_CHECKS: [(&str, &str); 2] = [
     (
         "cachedUint8ArrayMemory0.byteLength === 0",
@@ -255,9 +261,11 @@ const OPAQUE_EXPORTS: (&str, &str) = (
      [name, typeof it === 'function' ? new Proxy(it, {}) : it]))",
 );
 
-/// These replacements create the text codecs when the module is instantiated, because Jest's jsdom
-/// environment has none during the import. They also drop the generic loading code, because our
-/// loader always passes bytes.
+/// Replacements in wasm-bindgen's JavaScript that change how it loads.
+///
+/// They create the `TextEncoder` and `TextDecoder` only when the module is instantiated, because
+/// Jest's jsdom environment lacks both during the import. They also drop the code that loads the
+/// module from other kinds of source, because our loader always passes its bytes.
 const LOADING: [(&str, &str); 4] = [
     (
         "let cachedTextDecoder = new TextDecoder('utf-8', { ignoreBOM: true });",

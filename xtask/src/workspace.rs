@@ -75,8 +75,8 @@ fn integration_tests(metadata: &Value) -> Vec<String> {
     names
 }
 
-/// The suites of a test program. One whose name ends in `_suites` has a module for each; any other
-/// is one suite.
+/// The names of the test suites in an integration test program. If the program's name ends in
+/// `_suites`, each of its modules is a suite. Any other program is one suite with its own name.
 fn suites(root: &Path, program: &str) -> Result<Vec<String>> {
     if !program.ends_with("_suites") {
         return Ok(vec![program.to_owned()]);

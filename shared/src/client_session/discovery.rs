@@ -25,8 +25,8 @@ pub(super) struct Discovery {
     /// Whether the client has replaced a silent connection that owed a response, and no response
     /// has arrived since.
     ///
-    /// The silence is then probably due to a slow upload, which replacing the connection again
-    /// would only restart.
+    /// If the new connection is silent too, the probable cause is a large request that is still
+    /// uploading over a slow network. Replacing that connection would only restart the upload.
     pub(super) has_replaced: bool,
 }
 
@@ -43,7 +43,8 @@ enum Need {
     /// these attempts are spaced widely.
     Bypass,
     /// No connection answers, as for `Bypass`, but no application request is waiting. The attempts
-    /// are rarer, because a paused server must not get several from each of its idle clients.
+    /// are rarer than for `Bypass`, so that a server that has only paused does not receive several
+    /// connection attempts from each of its idle clients.
     IdleBypass,
 }
 
@@ -90,11 +91,13 @@ impl Session {
             return None;
         }
         if let Some(gateways) = self.servers.gateways.as_ref().filter(|_| self.servers.len() > 1) {
-            // Among gateways, the configured URLs are retried only after the client has quickly
-            // tried the gateways' own URLs, unless none of those has ever worked. The retry has two
-            // purposes. A configured URL may lead to a load balancer. It may also lead back to the
-            // gateway of a silent connection, which the client otherwise skips because it counts as
-            // connected.
+            // A client of gateways first makes a quick round of attempts at the URLs that the
+            // gateways advertise, and only then retries the URLs that the application configured.
+            // It does not wait for that round if no advertised URL has ever worked.
+            //
+            // Retrying a configured URL helps in two cases. The URL may lead to a load balancer. It
+            // may also lead back to a gateway whose connection has gone silent. The client would
+            // otherwise skip that gateway, because it still counts as connected.
             let has_other_url = gateways.has_balancer || self.primary.is_some();
             let is_fallback = has_other_url && !self.attempts.is_first_pass(Topology::Gateways);
             return (is_fallback || !self.servers.reaches_gateways()).then_some(Need::Replacement);

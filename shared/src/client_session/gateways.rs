@@ -16,8 +16,8 @@ use crate::id::NodeId;
 use crate::time::Instant;
 use crate::wire::Member;
 
-/// The state of the choice among gateways. It exists only while the client's servers are gateways
-/// that list all others.
+/// The state with which a client chooses the one gateway that it connects to. It exists only while
+/// the client's servers are gateways that send it the complete list of gateways.
 #[derive(Debug, Default)]
 pub(super) struct Gateways {
     /// The seed of this client's ranking.
@@ -25,10 +25,11 @@ pub(super) struct Gateways {
     /// Whether none of the configured URLs belongs to one particular gateway. A configured URL may
     /// then lead to a load balancer, which keeps working after all listed gateways are gone.
     pub(super) has_balancer: bool,
-    /// Whether the client assumes that a load balancer spreads the clients, because no configured
-    /// URL has the port of a listed gateway.
+    /// Whether the client assumes that a load balancer spreads the clients over the gateways. It
+    /// does if no configured URL has the same port as a URL that a gateway advertises.
     ///
-    /// A URL that is just another host name for one gateway would have that gateway's port.
+    /// Ports are compared because a configured URL may be just another host name for one gateway.
+    /// Such a URL would have that gateway's port.
     pub(super) is_balanced: bool,
     /// The earliest time of the next attempt at an advertised URL that has never worked. All such
     /// URLs share one pause, so that a longer list of gateways causes no more attempts.
@@ -95,10 +96,10 @@ impl Session {
             let mut gateways = Gateways::default();
             loop {
                 gateways.salt = self.random.below(u64::MAX);
-                // The salt determines the client's random ranking of the gateways. If the client
-                // was configured with a URL for every gateway, its first choice was already random.
-                // The salt is then redrawn until that gateway ranks first, so that the client need
-                // not move.
+                // The salt seeds the client's random ranking of the gateways. If the client has at
+                // least as many configured URLs as there are gateways, it has already picked
+                // `node`, the gateway that it reached, at random. The salt is then redrawn until
+                // `node` ranks first, so that the client need not move.
                 let is_best =
                     members.iter().all(|it| gateways.rank(node) <= gateways.rank(it.node));
                 if is_best || urls.len() < members.len() {
@@ -164,7 +165,9 @@ impl Session {
         self.primary.and_then(|link| self.path(link)).is_some_and(|path| path.is_in_outage)
     }
 
-    /// At random times, connects to a better gateway, or to any other if this one lacks its store.
+    /// Starts a move to another gateway if the randomly chosen time for it has come. The client
+    /// normally looks for a gateway that it ranks higher. If its current gateway cannot reach the
+    /// log store, any other gateway will do.
     pub(super) fn move_if_due(&mut self) {
         let now = self.now;
         let path = self.primary.and_then(|link| self.path(link));

@@ -43,8 +43,8 @@ pub(super) struct Ready {
     pub(super) messages_s: Option<u64>,
     /// The payload of the connection's latest `Welcome`.
     pub(super) welcome: Arc<str>,
-    /// Whether the connection has used its one chance in the random choice of the primary
-    /// connection, or has been the primary.
+    /// Whether the connection has been the primary, or has taken part in the random draw for that
+    /// role. Each connection takes part once, which spreads the clients over the servers.
     ///
     /// The flag is reset when the connection loses the primary role by going silent, so that it can
     /// be chosen again.
@@ -96,7 +96,8 @@ pub(super) fn field_in<T: Json>(welcome: &str, name: &'static str) -> Option<T> 
     Option::find(&Object::read(welcome).ok()?, name).ok()?
 }
 
-/// The heartbeat role that the client last requested for a connection.
+/// The kind of heartbeat that the client last requested for a connection: the normal interval
+/// (active), or the longer interval of an unused standby connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Role {
     /// The connection is switching from the slower standby heartbeat to the active role. The
@@ -106,7 +107,7 @@ pub(super) enum Role {
     Standby,
 }
 
-/// Whether a connection's server has its current token.
+/// The progress of sending a renewed token to a connection's server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Renewal {
     Done,
@@ -119,7 +120,7 @@ pub(super) enum Renewal {
 /// The current step of establishing a connection.
 #[derive(Clone, Debug)]
 pub(super) enum Step {
-    /// The driver is opening the socket.
+    /// The driver, the platform's I/O code that runs this session, is opening the socket.
     Opening,
     /// The `Hello` with this id awaits its response.
     Greeting { hello: RequestId },

@@ -123,8 +123,9 @@ impl Session {
                     return;
                 }
                 let renames = is_taken && self.config.renames;
-                // The client id belongs to an earlier user of this browser tab. Switch to a new id
-                // only once, although older connections may get the same error.
+                // The server refused the client id, because the id belongs to an earlier user of
+                // this browser tab. Ask for a new id, unless this connection was opened before the
+                // last change of id: its error then concerns the id that was already replaced.
                 if renames && id.0 > self.renamed {
                     self.renamed = self.last_link;
                     self.output(Output::Rename);
@@ -169,8 +170,10 @@ impl Session {
         let cluster = greeting.cluster.as_str();
         let known = self.cluster_session.as_ref();
         if known.is_some_and(|known| known.cluster != cluster) && self.primary.is_some() {
-            // This server reports another cluster id. Either the other connections are dead and not
-            // yet detected, or the URLs lead to two clusters.
+            // This server reports a different cluster id than the session knows. Either the cluster
+            // was replaced, and the client has not yet noticed that its existing connections are
+            // dead, or the URLs lead to two clusters. Drop the new connection and test the existing
+            // ones.
             self.drop_link(id, "different cluster incarnation");
             self.check_links(|link, now| {
                 Some(link.ready_mut()?.path.handle_suspected_failure(now))
@@ -212,8 +215,9 @@ impl Session {
         let later = self.next_search(is_miss);
         let listed = self.accept_list(id, node, members);
         let links = &self.links;
-        // A new connection replaces a silent one to the same server. It also replaces one to a
-        // gateway in an outage, because another gateway may have taken that node id.
+        // If the client now has two connections with the same node id, the new one replaces the old
+        // one in two cases. The old one may have gone silent. Or its gateway may have lost the log
+        // store, so that another gateway may have taken over the node id.
         let may_replace =
             !self.discovery.has_replaced && links.get(&id).is_some_and(|it| !it.is_silent());
         let in_use = |link| {
@@ -224,10 +228,11 @@ impl Session {
             let is_silent = self.links.get(&link).is_some_and(Link::is_silent);
             if is_silent {
                 if self.watches.uses(link) {
-                    // The subscriptions will replay their missed events on the new connection, so
-                    // allow time for that download until a `Ping` sent after them is answered. The
-                    // `Ping` that follows the `Welcome` takes the next request id and is sent
-                    // before the subscriptions, so the id after it is used.
+                    // The subscriptions will replay their missed events on the new connection.
+                    // Allow time for that download until the server answers a `Ping` that was sent
+                    // after the `Subscribe` requests. The id `next_request` cannot mark that point:
+                    // it goes to the `Ping` that follows the `Welcome`, ahead of those requests. So
+                    // the mark is the id after it.
                     self.expect_replay(id, RequestId(self.next_request + 1));
                 }
                 self.discovery.has_replaced = self.awaits_response(link);
@@ -303,7 +308,8 @@ impl Session {
     /// Handles the loss of a connection, and schedules a reconnect with backoff.
     pub(super) fn handle_link_lost(&mut self, id: LinkId, cause: &str) {
         let Some(link) = self.links.remove(&id) else { return };
-        // A rejection by this server is stale once the server is unreachable.
+        // `refusal` holds the error with which a server last rejected the client. If that was this
+        // connection's server, forget the error: the server is now unreachable instead.
         if self.refused_by == self.servers.position(id) {
             self.refusal = None;
         }

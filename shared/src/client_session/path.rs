@@ -105,7 +105,7 @@ enum Standing {
     /// Another connection has answered while this one has not, so the fault is with this server or
     /// its route, and not with the client's network.
     Failed,
-    /// A new connection has taken over for good.
+    /// A new connection has permanently replaced this one, even if this one responds again.
     Replaced,
 }
 
@@ -130,12 +130,13 @@ struct Silence {
     /// The deadline for a response after a sleep or a change of network.
     wake_deadline: Option<Instant>,
     wakes: u32,
-    /// Whether there is evidence besides the silence that the server is down. The connection is
-    /// then closed at `wake_deadline` even if the network is slow.
+    /// Whether there is evidence besides the silence that the server is down, such as a new
+    /// connection that reports a different cluster id. If nothing arrives by `wake_deadline`, the
+    /// connection is then closed even if the network is slow.
     is_suspected: bool,
 }
 
-/// The timers of a path, in the order in which simultaneous ones expire.
+/// The timers that monitor one connection. If several have expired, they are handled in this order.
 #[derive(Clone, Copy, Debug)]
 enum Timer {
     /// Nothing has arrived by the short deadline that follows a sleep of the device or a change of
@@ -278,8 +279,9 @@ impl Path {
         self.upload.handle_sent(id, bytes, now);
     }
 
-    /// Records a response. If it ends a large upload, returns the earlier requests of that upload.
-    /// The server may have received them only just now, so their timers must start again.
+    /// Records the response to the request `id`. If that ends a large upload (a run of requests
+    /// that takes long to send), returns the earlier requests of that run. The server may have
+    /// received them only just now, so their response timers must start again.
     pub(super) fn handle_response(&mut self, now: Instant, id: RequestId) -> Vec<RequestId> {
         self.overtaken_at = None;
         self.round_trips.handle_response(id, now);
@@ -318,8 +320,9 @@ impl Path {
         }
         if self.urgency < urgency {
             self.urgency = urgency;
-            // The new deadline of an old probe may have passed already. The driver must be given a
-            // deadline in the future, so it is set just after `now`.
+            // The higher urgency may move the deadline of an old `Ping` into the past. The code
+            // that runs the session's timer must get a deadline in the future. `poll_timeout`
+            // returns no time before `updated_at`, so set that to just after `now`.
             self.updated_at = now + Duration::from_micros(1);
         }
     }
@@ -361,8 +364,10 @@ impl Path {
         since <= self.proven_at
     }
 
-    /// Whether a new probe is needed to learn if the connection has worked since the time `since`,
-    /// and still works. A pending probe from that time or later is enough, and so is one that was
+    /// Whether a new `Ping` is needed to learn if the connection has worked since the time `since`,
+    /// and still works.
+    ///
+    /// None is needed if a `Ping` that was sent at `since` or later is still unanswered, or was
     /// answered and is under a second old.
     pub(super) fn lacks_probe(&self, now: Instant, since: Instant) -> bool {
         match self.probes.back() {
@@ -476,11 +481,12 @@ impl Path {
         if self.silence.wakes > MAX_WAKES { Verdict::Dead } else { Verdict::Ping }
     }
 
-    /// Tests the connection as after a sleep, unless such a test is pending.
+    /// Handles a possible change of the client's network: tests the connection with a `Ping` and a
+    /// short deadline, as after the device has slept, unless such a test is pending.
     ///
-    /// If data has arrived within the last second, the test is postponed, so that a burst of page
-    /// events costs one probe a second. That data came over the previous network, so only later
-    /// data cancels the test.
+    /// If data has arrived within the last second, the test is postponed, so that a burst of such
+    /// notifications from the browser causes only one `Ping` a second. That data came over the
+    /// previous network, so only data that arrives later cancels the test.
     pub(super) fn handle_network_change(&mut self, now: Instant) -> Verdict {
         if self.silence.wake_deadline.is_some() {
             return Verdict::Wait;
@@ -494,8 +500,9 @@ impl Path {
         self.handle_wake(now)
     }
 
-    /// Tests the connection as after a sleep, but closes it at the deadline even if the line is
-    /// slow.
+    /// Handles evidence that the server is down: tests the connection with a `Ping` and a short
+    /// deadline. Unlike in the test after the device has slept, a slow network does not keep the
+    /// connection open beyond that deadline.
     pub(super) fn handle_suspected_failure(&mut self, now: Instant) -> Verdict {
         self.silence.is_suspected = true;
         self.handle_network_change(now)
@@ -516,8 +523,11 @@ impl Path {
     }
 }
 
-/// How long a connection may leave a probe unanswered, or stay behind another connection that
-/// answered its request, before the client acts. A waiting request shortens the wait for a probe.
+/// How long the client waits before it acts on either of two signs of a failed connection.
+///
+/// If a `Ping` stays unanswered for this long, the client looks for other connections. It does so
+/// sooner if a request is waiting. The same time applies to a connection that returns no response
+/// after another connection has answered one of its requests first.
 const SUSPICION_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long after `no_quorum` a server is used only if no healthier one is available.
 const NO_QUORUM_PENALTY: Duration = Duration::from_secs(5);
@@ -528,9 +538,9 @@ const MAX_HEARTBEAT: Duration = Duration::from_secs(300);
 /// The most unanswered requests, and the most unanswered `Ping`s, that are tracked for one
 /// connection. It exceeds the limits on calls and subscriptions together.
 const MAX_TRACKED: usize = 4096;
-/// A message of up to this size does not count as a transfer. Even on the slowest supported line,
-/// it takes less than [`MIN_TIMEOUT`].
+/// A message of up to this size is too small to explain a late response as an upload or download in
+/// progress. Even on the slowest supported network, it takes less than [`MIN_TIMEOUT`].
 const SMALL_BYTES: usize = 512;
-/// The most bytes that can be in transit before the receiver sees any of them: one TLS record, or
-/// one message of the default size limit.
+/// The most bytes that may have to cross the network before the receiver sees any progress, because
+/// they are delivered only as a whole: one TLS record, or one message of the default size limit.
 const UNIT_BYTES: usize = 16 * 1024;

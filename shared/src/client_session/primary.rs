@@ -70,13 +70,16 @@ impl Session {
         failover
     }
 
-    /// Whether only a failure justifies a change of the primary connection now.
+    /// Whether the primary connection `link` should be kept for now unless it fails, even if
+    /// another server seems better. That is so during a large upload, an overload or network
+    /// congestion.
     pub(super) fn is_primary_busy(&self, link: LinkId) -> bool {
         let Some(ready) = self.links.get(&link).and_then(Link::ready) else { return false };
         let path = &ready.path;
 
-        // Stay during a large upload. On another connection, later writes would arrive before the
-        // upload, and would be refused and sent again.
+        // Keep this connection while it is sending large requests. Later writes on another
+        // connection would arrive before those requests. Writes must apply in order, so the later
+        // ones would be refused and have to be sent again.
         let is_uploading = self.now < path.uploading_until();
         // Changing servers does not help in an overload, because all of them forward to the same
         // busy leader.
@@ -87,8 +90,9 @@ impl Session {
         is_uploading || is_overloaded || is_congested
     }
 
-    /// A connection's rank in the choice of the primary. A late probe keeps a connection from
-    /// becoming the primary, but does not make the current primary lose that role.
+    /// A connection's health rank in the choice of the primary. A connection with an overdue `Ping`
+    /// response ranks as silent, which keeps it from becoming the primary. The current primary is
+    /// exempt, so that a late `Ping` response alone does not cost it that role.
     pub(super) fn rank(&self, link: LinkId, ready: &Ready) -> Rank {
         let rank = ready.path.rank(self.now);
         if ready.path.is_responsive() || self.primary == Some(link) {

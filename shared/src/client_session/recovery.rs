@@ -134,8 +134,9 @@ impl Session {
             if self.is_in_use(link)
                 && let Some(ready) = self.ready_mut(link).filter(|ready| ready.node == node)
             {
-                // A probe normally gets extra time while the server may be replaying missed events.
-                // That is only a guess, so it must not delay the test of a reported server.
+                // A `Ping` normally gets extra time while the server may be replaying missed events
+                // ahead of the response. The client only guesses that such a replay is running, so
+                // cancel the extra time. It must not delay the test of a server reported as lost.
                 ready.path.download.replay = None;
                 self.probe(link, self.now, ProbeUrgency::Routine);
             }
@@ -168,8 +169,9 @@ impl Session {
             if let Some(ready) = self.ready_mut(other)
                 && ready.path.late_since().is_some_and(|since| since <= sent_at)
             {
-                // If the failed server was the primary, it may be chosen again once it recovers, so
-                // that it gets its share of the clients back.
+                // If the failed connection was the primary, let it take part again in the random
+                // draw for that role once it recovers. Its server then gets its share of clients
+                // back.
                 ready.had_chance &= !is_primary;
                 self.act_on(other, Verdict::Failed);
             }
@@ -177,8 +179,9 @@ impl Session {
         self.in_flight.send_late();
     }
 
-    /// Records a response on its path. If it ends a large upload, the timers of that upload's
-    /// earlier requests start again.
+    /// Records a response in the timing state of the connection `link`. If the response ends a
+    /// large upload (a run of requests that takes long to send), the response timers of that run's
+    /// earlier requests start again, because the server may have received them only just now.
     pub(super) fn note_response(&mut self, link: LinkId, id: RequestId) {
         let now = self.now;
         let Some(path) = self.path_mut(link) else { return };
@@ -195,7 +198,8 @@ impl Session {
     }
 
     /// Records a final response on `link`. If the request was first sent on another connection,
-    /// that connection is marked as overtaken, which can make it fail.
+    /// that other connection is marked as *overtaken*. A connection that is overtaken twice in a
+    /// row counts as failed.
     pub(super) fn note_served(&mut self, link: LinkId, id: RequestId) {
         self.path_mut(link).into_iter().for_each(|path| path.set_refused(None));
         let first = self.in_flight.get(id).and_then(|pending| pending.awaited_on.first().copied());
@@ -336,12 +340,13 @@ impl Session {
         pending.awaited_on.iter().any(|link| self.path(*link).is_some_and(is_working))
     }
 
-    /// Whether a late `Subscribe` on the primary `link` counts against that connection as if
-    /// another connection had answered the request first (overtaken it).
+    /// Whether a late `Subscribe` on the primary connection `link` should count as a sign that this
+    /// connection has failed.
     ///
-    /// A `Subscribe` cannot be repeated on a second connection, so no other response to it can
-    /// arrive. A `Ping` that is answered on another connection counts instead. This happens only
-    /// once for a subscription, because its snapshot may be slow on every server.
+    /// For other requests, that sign is that a second connection answers a copy of the request
+    /// first. A `Subscribe` cannot be repeated on a second connection, so a `Ping` that is answered
+    /// on another connection counts instead. This happens only once for a subscription, because its
+    /// snapshot may be slow on every server.
     fn is_stuck_subscribe(&self, pending: &Pending, link: LinkId) -> bool {
         let is_alternative = |other| other != link && self.may_repeat_on(pending, other);
         matches!(pending.owner, Owner::Watch(_))
@@ -350,8 +355,9 @@ impl Session {
             && self.in_flight.select(|other| other.owner == pending.owner).len() == 1
     }
 
-    /// Records that a request was sent. On a slow network, this also extends its call's deadline,
-    /// because the network explains both the wait so far and the coming round trip.
+    /// Records that a request was sent. On a slow network, this also extends the deadline of the
+    /// application's call that waits for the request. The call would otherwise use up its timeout
+    /// on network delay: both the time that it has already waited and the coming round trip.
     pub(super) fn note_sent(&mut self, link: LinkId, id: RequestId, bytes: usize) {
         let now = self.now;
         let Some(path) = self.path_mut(link) else { return };
@@ -363,11 +369,11 @@ impl Session {
         }
     }
 
-    /// Extends call deadlines because a slow network or a transfer explains a request's delay up to
-    /// the time `until`.
+    /// Extends the deadlines of the application's calls, because a slow network, an upload or a
+    /// download explains the delay of the request `id` up to the time `until`.
     ///
-    /// The request's call, and the calls behind it, keep half of their timeout beyond that time, in
-    /// which they can try another connection.
+    /// The call that waits for this request, and the calls queued behind that call, do not time out
+    /// before `until` plus half of the call timeout. In that time they can try another connection.
     fn delay_calls(&mut self, id: RequestId, until: Instant) {
         let Some(pending) = self.in_flight.get(id) else { return };
         let own = match pending.owner {
@@ -395,10 +401,13 @@ impl Session {
     }
 }
 
-/// A probe counts as later than a request only if it was sent at least this much later. A write
-/// waits for its commit and a `Pong` does not, so even a healthy server answers a closer probe
-/// first.
+/// How long after a request a `Ping` must have been sent for its `Pong` to suggest that the
+/// request's response is late.
+///
+/// A write waits for its commit and a `Ping` does not. Even a healthy server therefore answers a
+/// `Ping` first if it follows the write more closely than this.
 const REORDERING: Duration = Duration::from_millis(60);
-/// Only a request's first attempts, up to this number, extend its call's deadline before the
-/// response begins. Without a limit, a call on a slow line might never time out.
+/// How many times a request can be sent while a slow network still extends the deadline of the
+/// application's call. After that, only an arriving part of the response extends it. Without this
+/// limit, a call on a slow network might never time out.
 const DELAYED_ATTEMPTS: u32 = 4;

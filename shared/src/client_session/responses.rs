@@ -90,9 +90,9 @@ impl Session {
                 self.output(Output::Close { link, code: NORMAL_CLOSURE });
                 self.handle_remote_close(link, "going away");
             }
-            // If the error says that the user is blocked, the session ends. A session with a
-            // working token callback keeps running instead, and learns of the block from its next
-            // `Hello`.
+            // An error that reports the user as blocked ends the session, unless the application's
+            // token callback has supplied a valid token before. Such a session keeps running, and
+            // learns of the block from the response to its next `Hello`.
             tag::ERROR => {
                 let (error, _) = refusal(message);
                 if is_block(&error) && !self.retries_tokens() {
@@ -302,9 +302,9 @@ impl Session {
                 parts.messages_lost |= part.messages_lost;
             }
             Some(_) => {
-                // Another connection is already delivering this response. Stop expecting this
-                // duplicate: its parts are discarded, so it cannot take over if the other one
-                // breaks off.
+                // Another connection is already delivering the response to this request. Stop
+                // waiting for the duplicate response on `link`. Its parts are being discarded, so
+                // it could not be completed even if the other connection's delivery broke off.
                 pending.forget_attempt(link);
                 return;
             }
@@ -366,9 +366,10 @@ impl Session {
         }
 
         let current_link = self.watches.link_of(watch).filter(|current_link| *current_link != link);
-        // Discard this server-side subscription if it is outdated: the client's subscription
-        // already runs on the primary connection, or has lost a room since this request and sends a
-        // new request.
+        // Cancel the subscription that the server has just confirmed if it is outdated. That is so
+        // if the client's subscription already runs on the primary connection instead. It is also
+        // so if a room has been removed from the client's subscription since this `Subscribe` was
+        // sent, in which case the client sends a new `Subscribe`.
         let is_running = current_link.is_some() && current_link == self.primary;
         let granted = if is_running || self.watches.has_other_rooms(watch, subscribe) {
             None

@@ -18,11 +18,11 @@ use crate::wire::Member;
 #[derive(Debug)]
 pub(super) struct Servers {
     all: Vec<Server>,
-    /// The number of cluster members that the client has first learned of from the servers' member
-    /// lists.
+    /// How many servers the client has added to this list because a member list named them, as
+    /// opposed to servers whose URLs the application configured.
     learned: u32,
-    /// The number of members in the latest list, or 0 if they are gateways among which the client
-    /// chooses one.
+    /// The number of servers in the latest member list that a server sent. It is 0 if that list
+    /// named gateways of which the client connects to only one.
     pub(super) listed: usize,
     pub(super) gateways: Option<Gateways>,
 }
@@ -64,7 +64,9 @@ impl Server {
         Self { urls, seeds, ..Self::default() }
     }
 
-    /// How likely the next attempt is to succeed. An advertised URL is unknown until it has worked.
+    /// How likely the next connection attempt at this server is to succeed. The result is `Unknown`
+    /// for a URL that the application did not configure, until that URL or (among gateways) any
+    /// gateway's own URL has worked.
     pub(super) fn reachability(&self) -> Reachability {
         let has_worked = self.is_promising || self.reached_at.as_ref() == Some(self.url());
         if !self.seeds.contains(self.url()) && !has_worked {
@@ -180,11 +182,12 @@ impl Servers {
         Some((due(server), index))
     }
 
-    /// The index of an unconnected gateway that ranks above the gateway of `link`. Its own URL is
-    /// moved to the front, to be tried next.
+    /// The index of an unconnected gateway that the client ranks higher than the gateway of `link`.
+    /// The URL that leads only to the returned gateway becomes the next of its URLs to be tried.
     ///
-    /// Gateways that have failed are tried in turn. Until an advertised URL has worked, each gets
-    /// only one attempt, because they may all be private addresses.
+    /// Gateways at which an attempt has failed are retried in turn. Until some gateway has been
+    /// reached at its advertised URL, each gets only one attempt, because all the advertised URLs
+    /// may be private addresses.
     pub(super) fn better_than(&mut self, link: LinkId, now: Instant) -> Option<usize> {
         let current = self.rank(&self.all[self.position(link)?]);
         let is_direct = self.reaches_gateways();
@@ -342,7 +345,9 @@ impl Servers {
 
         if let Some(server) = self.server_of(link) {
             if server.away_until > at {
-                // The server asked for this pause, so do not fall back to its other URLs.
+                // The server closed the connection with `GoingAway` and asked for a pause. That is
+                // no failure, which would make the client try spare URLs that may lead to that
+                // server.
                 server.has_failed = false;
             }
             server.link = None;
@@ -375,9 +380,10 @@ impl Servers {
         let chooses = self.gateways.is_some();
         let members = if chooses { members } else { &members[..members.len().min(MAX_MEMBERS)] };
 
-        // A gateway answers a `Hello` without `gateways` with a partial list: itself and the next
-        // two. Each gateway's list differs, so replacing the known members with every such list
-        // would make the client reconnect from one gateway to the next forever.
+        // Detect a partial member list. If a `Hello` lacks the `gateways` flag, a gateway lists
+        // only three members: itself and the next two. Each gateway's list differs, so replacing
+        // the known members with every such list would make the client reconnect from one gateway
+        // to the next forever.
         let listed = std::mem::replace(&mut self.listed, if chooses { 0 } else { members.len() });
         let may_be_gateways = listed == LISTED_GATEWAYS && self.listed == LISTED_GATEWAYS;
         let is_partial = may_be_gateways && primary.is_some_and(|primary| primary != link);
@@ -417,8 +423,9 @@ impl Servers {
             // connection to a gateway that has left the list, because the gateway may still be
             // running and only have lost its lease.
             let is_held = server.link.is_some() && (chooses || server.link == primary);
-            // While few gateways are left, keep the departed ones in the list. The client may need
-            // one that restarts before any gateway has announced its return.
+            // While fewer than three gateways are listed, remember those that have left the list.
+            // One of them may restart, and the client may need to connect to it before any other
+            // gateway has announced its return.
             let is_spare = chooses
                 && members.len() < LISTED_GATEWAYS
                 && (were_few || server.reached_at.is_some());
@@ -459,7 +466,9 @@ impl Servers {
                     server.node = Some(member.node);
                     self.learned = self.learned.saturating_add(1);
                     if self.learned > MAX_LEARNED && !chooses {
-                        // Throttle a server that keeps listing new members.
+                        // The servers have listed more new members than `MAX_LEARNED`. Delay
+                        // connecting to further ones, so that a server cannot cause an endless
+                        // burst of connections.
                         server.retry_at = later;
                     }
                     self.all.push(server);

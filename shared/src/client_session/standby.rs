@@ -1,7 +1,8 @@
 //! Switches unused connections to the slower standby heartbeat, and back.
 //!
-//! Servers detect a vanished client on its active connection. The client therefore requests standby
-//! only while the primary connection is responsive, and its server has confirmed that it is active.
+//! Servers detect a vanished client by the missing heartbeats on its *active* connection, the one
+//! with the normal interval. The client therefore asks for the slower heartbeat on other
+//! connections only while the primary connection is responsive and confirmed as active.
 
 use super::link::{Link, Role};
 use super::path::ProbeUrgency;

@@ -19,7 +19,7 @@ pub(super) struct Tokens {
     current: Option<CachedToken>,
     /// The last token that a server accepted. It is kept until a server has accepted its successor.
     previous: Option<CachedToken>,
-    /// The time from the acceptance of the last token to its renewal.
+    /// How long after a server accepted the last token that token was due for renewal.
     period: Option<Duration>,
     /// The id of the newest call of the token callback.
     last_call: u64,
@@ -135,8 +135,8 @@ impl Tokens {
     /// Schedules the renewal of a token whose lifetime is unknown, because an outage delays the
     /// `Welcome` that would state it.
     ///
-    /// The server already enforces the token's expiry, so assume that it lasts as long as the
-    /// previous token.
+    /// The server enforces the token's expiry even before it sends that `Welcome`, so the renewal
+    /// cannot wait for it. The client assumes that the token lasts as long as the previous one.
     pub(super) fn assume_lifetime(&mut self) {
         if let Some(held) = self.current.as_mut().filter(|held| !held.is_accepted) {
             held.renew_at = self.period.map(|period| held.fetched_at + period);
@@ -168,9 +168,10 @@ impl Session {
     #[must_use]
     pub fn reconnect_cause(&self) -> Option<&Error> {
         if self.primary.is_none() && self.lacks_token() {
-            // If the token has merely expired, do not report a failure of the token callback that
-            // has no specific reason. An outage that outlasts a token usually makes the callback
-            // fail too, and an application would take that error as a reason to sign the user out.
+            // If the token has merely expired, and no server has refused it, report a failure of
+            // the token callback only if that error has a `reason`. A network outage that lasts
+            // until the token expires usually makes the callback fail too. An application would
+            // wrongly take such an error as a reason to sign the user out.
             let has_only_expired =
                 self.tokens.current.as_ref().is_some_and(|it| it.is_accepted && !it.is_refused);
             let is_cause = |failure: &&Error| !has_only_expired || failure.reason.is_some();
@@ -244,11 +245,12 @@ impl Session {
         matches!(self.config.token, Token::Ask) && self.cluster_session.is_some()
     }
 
-    /// Whether the session is calling the token callback on its own after a failure, rather than
-    /// for a refresh.
+    /// Whether the session is retrying the token callback by itself after a failure, and not
+    /// because a token refresh was requested.
     ///
-    /// Newly opened rooms may have caused the failure, so such a call asks only for the rooms that
-    /// the client would lose without a token.
+    /// The callback can ask which rooms the token should cover. A room that the application has
+    /// just requested may have caused the failure. A retry therefore names only the rooms that the
+    /// client already uses, and would lose without a token.
     pub(super) fn is_recovering_token(&self) -> bool {
         self.tokens.failure.is_some() && !self.refresh.is_fetching()
     }
@@ -430,25 +432,26 @@ fn too_large(bytes: usize) -> Error {
 pub(super) const UNAUTHENTICATED: Code = Code::Refused(ErrorCode::Unauthenticated);
 pub(super) const TIMED_OUT: &str = "timed out";
 const CALLBACK_TIMEOUT: Duration = Duration::from_secs(5);
-/// How often the timeout of a slow token callback doubles, before it becomes a random time between
-/// `MIN_LONG_WAIT` and `MAX_LONG_WAIT`.
+/// How many times the wait for the token callback doubles after consecutive timeouts. After that,
+/// the wait is a random time between `MIN_LONG_WAIT` and `MAX_LONG_WAIT`.
 ///
-/// A longer timeout would delay the client after a call that hangs, and a token that arrives after
-/// the timeout is used anyway.
+/// A longer wait would delay the next call if the current one never returns. It would gain nothing,
+/// because a token that arrives after the timeout is used anyway.
 const MAX_DOUBLINGS: u32 = 2;
 const MIN_LONG_WAIT: Duration = Duration::from_secs(15);
 const MAX_LONG_WAIT: Duration = Duration::from_secs(20);
 const MAX_CALLS: usize = 8;
-/// How many of the oldest unanswered calls of the token callback are kept when there are
-/// `MAX_CALLS`. The next oldest call is forgotten instead.
+/// How many of the oldest unanswered calls of the token callback the session keeps waiting for.
+/// When `MAX_CALLS` are unanswered, a new call displaces the oldest call after these.
 ///
-/// The oldest calls may be at the front of a queue, and so return first. They may also hang, so the
-/// newest are kept too, for at least 90 s.
+/// If the calls wait in a queue, the oldest return first. But the oldest may also never return, so
+/// the session keeps waiting for the newest calls too, each for at least 90 s.
 const OLDEST_CALLS: usize = 2;
 /// The delay before retrying a failed token renewal while the current token is still valid.
 pub(super) const RENEWAL_RETRY_DELAY: Duration = Duration::from_secs(5);
 const MIN_BLOCKED_DELAY: Duration = Duration::from_secs(5);
 const MAX_BLOCKED_DELAY: Duration = Duration::from_secs(30);
 const MAX_RENEWAL_LEAD: Duration = Duration::from_secs(60);
-/// Paces the calls of a callback that keeps returning a token that is about to expire.
+/// The shortest time from a token's acceptance to its renewal. Without it, a token callback that
+/// keeps returning almost expired tokens would be called in a tight loop.
 const MIN_RENEWAL_INTERVAL: Duration = Duration::from_millis(250);

@@ -39,11 +39,13 @@ pub struct Incoming<'a> {
     pub alarms: bool,
     /// For `Hello`: whether the client wants `OutageBegan` and `OutageEnded` events.
     pub outages: bool,
-    /// For `Hello`: whether the client chooses among all gateways, and follows their list.
+    /// For `Hello`: whether the client wants the complete list of gateways, and updates to that
+    /// list, so that it can choose its gateway itself.
     pub gateways: bool,
     /// For `Hello`: whether the client accepts large responses as binary zlib streams.
     pub deflate: bool,
-    /// For `Hello`: the largest compressed size, in bytes, of a message that bundles several parts.
+    /// For `Hello`: the largest compressed size, in bytes, of a *bundle*: one WebSocket message
+    /// that contains several parts of a large response.
     pub bundle_bytes: Option<usize>,
     /// For `Ping`: `true` marks the connection as an unused standby with a slower
     /// heartbeat, and `false` marks it as active.
@@ -206,8 +208,11 @@ pub fn normalize(mut request: Request) -> Result<Request, Error> {
     Ok(request)
 }
 
-/// Refuses `null` in a field that narrows an audience or a deletion. Elsewhere it means an omitted
-/// field, but here a recipient that the sender failed to look up would become the whole room.
+/// Refuses `null` in `to` of `SendMessage` and in `device` of `EndSession`.
+///
+/// In other fields, `null` is the same as omitting the field. Omitting these two widens the request
+/// to the whole room or to all of the user's sessions. A sender whose lookup of a recipient
+/// returned `null` would then send a private message to everyone.
 pub(super) fn refuse_widening_null(kind: RequestKind, payload: &Object<'_>) -> Result<(), Fault> {
     let (field, problem) = match kind {
         RequestKind::SendMessage => ("to", "is null; omit it to send to all subscribers"),

@@ -329,7 +329,8 @@ macro_rules! requests {
         request_types! { $($(#[doc = $what])* $kind $(($payload))? => tag::$reply,)* }
 
         impl RequestKind {
-            /// Whether the payload has lists of objects, so that an error's `field` is a path.
+            /// Whether the request's payload has lists of objects. An error's `field` is then the
+            /// whole path to the invalid value, and not just a field name.
             pub(crate) const fn has_items(self) -> bool {
                 matches!(self, Self::Commit | Self::GetRooms)
             }
@@ -413,8 +414,9 @@ macro_rules! features {
     };
 }
 
-/// The table of server messages: responses, which repeat their request's id, and pushes, which have
-/// no id. A row has the message type and the groups of fields in its payload.
+/// Declares the server's messages from a table: responses, which repeat their request's id, and
+/// pushes, which have no id. A row has the message type and the structs, joined by `&`, whose
+/// fields together make up its payload.
 macro_rules! sent {
     ($($(#[doc = $what:tt])* $tag:ident = $word:literal: $sort:ident($($payload:ident)&+),)*) => {
         /// The `type` values of server messages.

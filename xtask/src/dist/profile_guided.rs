@@ -10,7 +10,7 @@ use crate::process::{Result, Task};
 use crate::workspace::Workspace;
 use crate::{dev, figures, tools};
 
-/// Writes `target/release/rollcall`. Only the packages for Linux have a profile.
+/// Builds `target/release/rollcall`. Only a build on Linux uses profile-guided optimization.
 pub(crate) fn build(workspace: &Workspace) -> Result {
     if !super::IS_LINUX {
         return dev::build_release(workspace);
@@ -20,7 +20,8 @@ pub(crate) fn build(workspace: &Workspace) -> Result {
 
     let samples = workspace.target.join("profile-samples");
     let profile = workspace.target.join("rollcall.profdata");
-    // Instrumentation keeps unused code alive, which needs symbols that the static glibc lacks.
+    // Do not link the instrumented binary statically. Instrumentation keeps the linker from
+    // dropping unused code, and that code needs symbols that the static glibc lacks.
     let instrumented = compile(workspace, "generate", &samples, None)?;
     train(workspace, &instrumented, &samples)
         .map_err(|error| format!("training failed: {error}"))?;
@@ -40,7 +41,8 @@ pub(crate) fn install(workspace: &Workspace, server: &Path) -> Result {
     fs::create_dir_all(workspace.target.join("release"))?;
     fs::copy(server, &copy).map_err(|error| format!("{}: {error}", server.display()))?;
 
-    // Cargo's file is a hard link into its cache, so it must be replaced, not overwritten.
+    // The existing `binary` is a hard link into Cargo's build cache. Writing to it would change the
+    // cached file too, so replace it by a rename.
     Ok(fs::rename(copy, binary)?)
 }
 
@@ -51,7 +53,8 @@ fn compile(
     path: &Path,
     linkage: Option<&str>,
 ) -> Result<PathBuf> {
-    // With a named target, the flag applies to neither build scripts nor macros.
+    // Pass `--target` even though it is the host. Cargo then does not apply the `-Cprofile-*` flag
+    // to build scripts and procedural macros.
     let host = Task::words("rustc --print host-tuple").output(&workspace.root)?;
     let host = host.trim();
 
@@ -86,8 +89,10 @@ pub(super) fn llvm_profdata(workspace: &Workspace) -> Result<PathBuf> {
     Ok(program)
 }
 
-/// The arguments of `cargo xtask bench compare`. Code that no row runs is optimized for size, so
-/// the `centrifugo` rows add logins and HTTP publishes. They do not need Centrifugo itself.
+/// The arguments of `cargo xtask bench compare`, which name the workloads that record the profile.
+///
+/// Code that no workload runs is optimized for size instead of speed. The `centrifugo-*` workloads
+/// are included because they run logins and HTTP publishes. They do not need Centrifugo itself.
 const TRAINING: &str = "chat-max-3 chat-max-1 chat-paced-3 conditional-3 join-3 write lookup \
     centrifugo-publishes-1 centrifugo-publishes-3 centrifugo-connect-1 centrifugo-rooms-1 \
     --only rollcall,rollcall-disk --rounds 2 --patience 0";

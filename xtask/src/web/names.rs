@@ -26,7 +26,8 @@ pub(super) fn shorten(script: &Script) -> String {
     }
     edits.extend(rename_module_variables(script, &nodes));
     edits.sort_by_key(|edit| edit.range.start);
-    // A function that declares the same name has already renamed all its uses.
+    // If a function declares a variable with the same name as a module variable, both passes have
+    // produced an edit for its uses. Keep the function's edit, which comes first.
     edits.dedup_by_key(|edit| edit.range.start);
     let mut code = String::new();
     let mut copied = 0;
@@ -42,7 +43,8 @@ struct Edit {
     text: String,
 }
 
-/// Renames the variables that `function` only uses where it has declared them.
+/// Shortens the names of the local variables of `function`. A name is left unchanged if any of its
+/// uses lies outside the scopes in which `function` declares it, as the use of a global does.
 fn rename_variables(script: &Script, function: Node<'_>) -> Vec<Edit> {
     let nodes = descendants(function);
     let mut scopes = BTreeMap::<_, Vec<_>>::new();
@@ -104,8 +106,10 @@ fn short_names() -> impl Iterator<Item = String> {
     suffixes.flat_map(|suffix| LETTERS.chars().map(move |letter| format!("{letter}{suffix}")))
 }
 
-/// The pattern that `node` declares, and the code in which it is visible. For `var`, that
-/// understates the scope, which only keeps more names.
+/// The name or destructuring pattern that `node` declares, and the byte range of its scope.
+///
+/// A `var` is treated as block-scoped, although it is visible in its whole function. That is safe:
+/// a use outside the returned range only keeps the name from being shortened.
 fn declaration(node: Node<'_>) -> Option<(Node<'_>, Range<usize>)> {
     let field = |name| node.child_by_field_name(name);
     match node.kind() {
@@ -114,7 +118,8 @@ fn declaration(node: Node<'_>) -> Option<(Node<'_>, Range<usize>)> {
             field("left").filter(|_| field("kind").is_some()).zip(Some(node.byte_range()))
         }
         "catch_clause" => field("parameter").zip(Some(node.byte_range())),
-        // A method's computed name precedes the parameters, and does not see them.
+        // A function's parameters are in scope from the parameter list onwards. That excludes a
+        // method's computed name (`[key]() {}`), which precedes them and cannot refer to them.
         _ => parameters(node).map(|list| (list, list.start_byte()..node.end_byte())),
     }
 }

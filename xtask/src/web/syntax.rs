@@ -46,7 +46,8 @@ impl Script {
     pub(super) fn minify(&self) -> Result<Self> {
         let outline = self.outline();
         let (mut code, mut previous) = (String::new(), "");
-        // The depths of the enclosing statements that rely on automatic semicolon insertion.
+        // The syntax tree depths of the statements around the current node that end without a
+        // semicolon. Each may need a line break after it, for automatic semicolon insertion.
         let mut unterminated = Vec::new();
         let mut is_empty_statement = false;
         for Item { depth, kind, range, is_token } in &outline {
@@ -134,7 +135,8 @@ impl Script {
         }
     }
 
-    /// Describes an outline independently of its layout.
+    /// Reduces a list of syntax nodes to their depths, kinds and token texts, without positions and
+    /// semicolons. Two scripts that differ only in formatting then compare as equal.
     fn shape<'a>(
         &'a self,
         outline: &'a [Item<'a>],

@@ -17,8 +17,9 @@ pub(crate) struct RoundTrips {
     /// The estimate for probes (`Ping`s). It is separate from that for other responses, because a
     /// server answers a probe without involving the cluster.
     pub(super) probes: Estimator,
-    /// The line's current round trip: that of the latest probe, or of a later request that was
-    /// quicker.
+    /// The network's current round-trip time: that of the latest answered `Ping`, or of a later
+    /// request that was answered more quickly. A message that arrives while a `Ping` is unanswered
+    /// can raise it to that `Ping`'s age.
     pub(crate) delay: Option<Duration>,
     /// The round trips of the latest probes, newest first.
     latencies: [Option<Duration>; 3],
@@ -58,8 +59,8 @@ impl RoundTrips {
         self.latencies.iter().flatten().min().copied()
     }
 
-    /// The current round trip, if it exceeds [`MAX_TIMEOUT`], so that every response seems late.
-    /// Such a line counts as *slow*.
+    /// The current round-trip time, if it exceeds [`MAX_TIMEOUT`], the longest wait before a
+    /// response counts as late. Every response then seems late, and the network counts as *slow*.
     pub(crate) fn slow_delay(&self) -> Option<Duration> {
         self.delay.filter(|delay| *delay > MAX_TIMEOUT)
     }
@@ -70,7 +71,10 @@ impl RoundTrips {
     }
 
     /// Until when a request that was sent at `sent_at` may still be waiting in the server's queue.
-    /// Each response to an earlier request extends that time by one response timeout.
+    ///
+    /// If the latest response was to an earlier request, the server is still working through its
+    /// queue, and the result is one response timeout after that response. Otherwise it is
+    /// `sent_at`.
     pub(crate) fn queue_until(&self, sent_at: Instant) -> Instant {
         if self.answered_sent_at <= sent_at {
             self.answered_at + self.responses.timeout()

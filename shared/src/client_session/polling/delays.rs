@@ -26,9 +26,9 @@ impl Session {
 
     /// Extends the pending calls' timeout by four HTTP round trips, for the overhead of polling.
     ///
-    /// A request can wait one round trip for the previous send, and its response another for the
-    /// next poll. A new HTTP connection takes two for its handshakes, or for attempts that fail
-    /// because the server has closed the connection unused.
+    /// A request can wait one round trip for the previous HTTP send to finish, and its response
+    /// another for the next poll. Two more are allowed for the handshakes of a new HTTP connection,
+    /// or for HTTP requests that fail because the server has closed an unused HTTP connection.
     #[doc(hidden)]
     pub fn allow_for_polling(&mut self, round_trip: Duration) {
         let timeout = self.config.timeout;
@@ -37,8 +37,9 @@ impl Session {
 
     /// Reports that a polling connection's server has answered an HTTP request on a slow network.
     ///
-    /// This counts as a sign of life, because a `Pong` can take three such round trips, which is
-    /// longer than the heartbeat allows.
+    /// The HTTP response counts as proof that the connection is alive. The client cannot wait for a
+    /// `Pong` instead: over polling, that can take three HTTP round trips, which on such a network
+    /// is longer than the heartbeat timeout.
     #[doc(hidden)]
     pub fn handle_slow_poll(&mut self, now: Instant, link: LinkId, round_trip: Duration) {
         self.advance(now);
