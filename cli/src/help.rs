@@ -19,7 +19,8 @@ const GROUPS: [(&str, &[&str]); 8] = [
     ("Shell", &["completions"]),
 ];
 
-/// The flags that are defined among the tuning flags, but turn a feature on.
+/// The flags that are declared under the help heading "Tuning", although they turn a feature on
+/// rather than tune one.
 const FEATURES: [&str; 11] = [
     "auth",
     "allow-origin",
@@ -34,8 +35,8 @@ const FEATURES: [&str; 11] = [
     "pusher-apps",
 ];
 
-/// Applies the layout. Man pages do without it, because they omit the text of a flag that `-h`
-/// hides.
+/// Groups the commands in the help, and hides the tuning flags from `-h`. Man pages are generated
+/// without this step, because they would omit the description of every flag that `-h` hides.
 pub(crate) fn arrange(command: Command) -> Command {
     let template = template(&command);
     command.help_template(template).mut_subcommands(|sub| sub.mut_args(place_flag))

@@ -147,14 +147,16 @@ impl Cli {
 /// Resolves a command line's settings. On failure, reports the errors, joined by `separator`.
 fn resolve(arguments: &[OsString], separator: &str) -> Result<Invocation, Failure> {
     let invocation = settings::parse(arguments, &settings::variables::read())?;
-    // The server's checks would repeat the error for each of its tables, and report the settings
-    // on the invalid lines as missing.
+    // If the configuration file is not valid TOML, skip the server's own validation. It would
+    // repeat the syntax error for each table that it reads from the file, and would report the
+    // settings on the invalid lines as missing.
     if invocation.has_syntax_error() {
         return Err(Failure::Usage(invocation.errors.join(separator)));
     }
 
     let mut found = invocation.cli.command.config_errors(invocation.file.as_deref());
-    // An invalid broker URL is skipped, and must not also be reported as missing.
+    // The settings parser skips a gateway's invalid broker URL, so validation then finds no broker.
+    // Drop that second error, and report only that the URL is invalid.
     let is_about_url =
         |it: &String| it.contains("ROLLCALL_BROKER:") || it.contains("gateway.broker ");
     let has_key = |it: &StartError, key| matches!(it, StartError::Config(it) if it.key == key);
@@ -181,14 +183,16 @@ fn resolve(arguments: &[OsString], separator: &str) -> Result<Invocation, Failur
     if errors.is_empty() { Ok(invocation) } else { Err(Failure::Usage(errors.join(separator))) }
 }
 
-/// Reloads the settings of a server that has started with `started` and `first_file`.
+/// Reads a running server's settings again. `started` holds the settings with which the server
+/// started, and `first_file` names the configuration file that it read then.
 fn reload_settings(
     arguments: &[OsString],
     started: &ArgMatches,
     first_file: Option<&str>,
 ) -> Result<serve::Reloaded, Failure> {
     let Invocation { cli, matches, file, .. } = resolve(arguments, "; ")?;
-    // Without its file, the server would fall back to the default limits, and so delete history.
+    // Refuse the reload if the default configuration file has appeared or disappeared. Without that
+    // file, the server would fall back to the default limits, and delete the history beyond them.
     if file.as_deref() != first_file {
         return Err(Failure::Usage(format!(
             "{DEFAULT_FILE} was added or removed since the start; undo that, or restart"
@@ -209,7 +213,9 @@ fn run(arguments: &[OsString]) -> Result<(), Failure> {
     let resolved = resolve(arguments, "\nerror: ").map_err(settings::variables::explain);
     let runs_servers = match &resolved {
         Ok(invocation) => invocation.cli.command.runs_servers(),
-        // A server with invalid settings must exit too, so that its supervisor notices.
+        // The settings are invalid, so guess the command from the arguments. A server must print
+        // the error through the output queues too: a blocked standard error could otherwise keep it
+        // from exiting, and its supervisor would not notice the failure.
         Err(_) => {
             arguments.iter().any(|word| word == "serve" || word == "gateway" || word == "dev")
         }

@@ -301,14 +301,17 @@ impl Setting {
             // `publish --user` can only be set on the command line. A recipient from the
             // environment or a file would silently redirect messages that are meant for a room.
             ("publish", "user") => return None,
-            // A variable that is meant for `watch` would silently make an export incomplete.
+            // These flags of `export` are read only from the command line. An environment variable
+            // that was set for `rollcall watch` would otherwise silently narrow the export.
             ("export", "room" | "nested" | "prefix" | "user" | "backup") => return None,
             // A variable or the configuration file must not decide what is deleted.
             ("erase", "room" | "nested" | "prefix" | "user" | "state" | "yes") => return None,
             ("erase" | "export", "sent-since") => return None,
             // These select a view, and are not worth a variable each.
             ("top", "by" | "limit") => return None,
-            // A forgotten variable must not turn off a safeguard.
+            // These flags skip a safety check or choose which data is used, as `drain --force` and
+            // `restore --before` do. They are read only from the command line, so that a forgotten
+            // environment variable cannot set them.
             (
                 "import",
                 "append" | "send-webhooks" | "skip-state" | "replace-state" | "room" | "all-rooms"
@@ -332,7 +335,8 @@ impl Setting {
         (!arg.is_hide_set()).then_some(Self { command, table, key, variable, arg })
     }
 
-    /// The environment variable, and then the key's spelling if that differs.
+    /// The names of the environment variables for this setting: first its regular variable, and
+    /// then the variable named after the flag's argument id, if that name differs.
     fn variables(&self) -> impl Iterator<Item = String> {
         let of_key = format!("{PREFIX}{}", self.id().to_ascii_uppercase());
         let of_key = (of_key != self.variable).then_some(of_key);

@@ -6,7 +6,8 @@ import { StreamElement } from "./elements/stream.js";
 
 export { getClient } from "./elements/client.js";
 
-// A server-side import has no registry, and a second copy of this entry must not fail.
+// `customElements` does not exist when server-side code imports this module. If a page loads the module twice, the
+// elements are already defined, and defining them again would throw.
 if (globalThis.customElements && !customElements.get("rollcall-stream")) {
   customElements.define("rollcall-stream", StreamElement);
   customElements.define("rollcall-presence", PresenceElement);

@@ -14,7 +14,8 @@ import { WASM_BASE64 } from "./rollcall_wasm.js";
 
 export * from "./client.js";
 
-// The import is dynamic, so that a browser with WebAssembly does not download the translation.
+// This file is the WebAssembly module translated to JavaScript. The import is dynamic, so that a browser with
+// WebAssembly does not download it.
 // @ts-expect-error: the build generates this file.
 const importTranslation = importer("rollcall_translated.js", () => import("./rollcall_translated.js"));
 
@@ -37,7 +38,8 @@ source.start = async () => {
 
 /** @param {{ WebAssembly: unknown, MODULE_BASE64: string }} translated */
 function startTranslated(translated) {
-  // The bindings use the global only here. It must not stay, because it cannot run other libraries' modules.
+  // The generated bindings need a global `WebAssembly` only during `initSync`, so a stand-in is set for that call. It
+  // is removed afterwards, because it cannot run other libraries' WebAssembly modules.
   Reflect.set(globalThis, "WebAssembly", translated.WebAssembly);
   try {
     initSync({ module: decode(translated.MODULE_BASE64) });

@@ -38,8 +38,8 @@ struct InboxState {
     users: Option<(View, Revision)>,
 }
 
-/// What the driver must do for a subscription's readers after an event. A later variant includes
-/// the earlier ones.
+/// What the driver must do for a subscription's readers after an event. The variants are ordered:
+/// each one also requires the work of those declared before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Need {
     Nothing,
@@ -84,7 +84,8 @@ impl Inbox {
         }
     }
 
-    /// The users after the last event read, once the iteration of a plain subscription has started.
+    /// Returns the online users as of the last event that the application has read. `None` for a
+    /// room handle's subscription, and until the application starts iterating.
     pub(crate) fn users_read(&self) -> Option<Ref<'_, (View, Revision)>> {
         let state = self.0.borrow();
         Ref::filter_map(state, |state| state.users.as_ref().filter(|_| state.is_iterated)).ok()

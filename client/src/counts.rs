@@ -45,9 +45,11 @@ pub struct RoomCount {
     pub count: u32,
     /// Whether there may be more messages than `count`.
     pub at_least: bool,
-    /// If anything was counted: a read marker at this revision would leave nothing to count.
+    /// The revision up to which the user must mark the room as read for `count` to become 0. `None`
+    /// if no message was counted.
     pub last: Option<Revision>,
-    /// The revision of a message from [`GetCounts::by`], if `count` starts after it instead.
+    /// The revision of a message by the user named in [`GetCounts::by`], if `count` starts after
+    /// that message instead of after the requested revision.
     pub own: Option<Revision>,
     /// The number of members, or 0 if the client may not read the room's presence.
     pub members: u64,
@@ -69,7 +71,8 @@ impl GetCounts {
         self
     }
 
-    /// Names the reader, whose own recent message counts as a read marker.
+    /// Names the reading user. If that user has recently sent a message to a room, the earlier
+    /// messages count as read, and only the later ones are counted.
     pub fn by(self, name: &str) -> Self {
         Self { by: Some(name.to_owned()), ..self }
     }
@@ -139,13 +142,15 @@ pub(crate) fn check_range(field: &str, value: u32, max: u32) -> Result<(), Error
     Ok(())
 }
 
-/// If the error's field is an item of `list`: its index, and the rest of the field.
+/// If the error's `field` is a path into the array `list`, such as `list[3].room`, returns the
+/// index and the rest of the path.
 pub(crate) fn item_of<'a>(error: &'a Error, list: &str) -> Option<(usize, &'a str)> {
     let path = error.field.as_ref()?.strip_prefix(list)?.strip_prefix('[')?;
     path.split_once(']').and_then(|(index, rest)| Some((index.parse().ok()?, rest)))
 }
 
-/// Makes the error of one request name its item by the index in the caller's whole list.
+/// Corrects the array index in an error's `field` after a long list was split into several
+/// requests. `map` converts an index within one request to the index in the caller's whole list.
 pub(crate) fn renumber(
     mut error: Error,
     list: &str,

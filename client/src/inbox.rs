@@ -38,7 +38,7 @@ pub(crate) struct Feed {
 pub(crate) struct Inbox {
     state: Mutex<InboxState>,
     reader: AtomicWaker,
-    /// Wakes the driver at the end of the reader's turn.
+    /// Wakes the client's I/O task when it can stop waiting for the reader to empty a full buffer.
     driver: AtomicWaker,
     /// Asks the driver to resume paused readers.
     resumable: Arc<Notify>,
@@ -60,9 +60,9 @@ struct InboxState {
 /// The time that a reader gets to empty its full buffer.
 #[derive(Clone, Copy, Debug)]
 struct Turn {
-    /// The end of the wait, counted from the event with which the reader fell behind. A reader that
-    /// has long been behind therefore gets no time, and the waits for all readers of one burst
-    /// overlap.
+    /// When the I/O task stops waiting for the reader: `TURN` after an event last arrived in an
+    /// empty buffer. So it does not wait for a reader that has long been behind, and its waits for
+    /// all the readers of one burst of events overlap.
     ends_at: Instant,
     /// Whether the application has started to read. If not, `ends_at` is never extended, so the
     /// driver waits for the buffer only while the subscription is new.

@@ -193,7 +193,8 @@ fn close_code(error: &Error) -> u16 {
 fn response_detail(error: &Error) -> String {
     let Error::Http(response) = error else { return String::new() };
     if response.status() == StatusCode::UPGRADE_REQUIRED {
-        // This client sends a valid handshake, so it was changed on the way.
+        // HTTP 426 means that the server saw no WebSocket upgrade. This client always requests one,
+        // so a proxy must have changed the request.
         return "; a proxy removed the Upgrade header, configure it to forward WebSocket connections".to_owned();
     }
     let text = response.body().as_deref().map(String::from_utf8_lossy).unwrap_or_default();

@@ -67,9 +67,9 @@ pub(super) async fn for_each_batch(
     Ok(())
 }
 
-/// Adds the batch's line numbers to a failure. After a timeout, a script must know which lines may
-/// have been applied, or it would repeat some. The first line is not named, because it is often the
-/// only one.
+/// Adds the batch's input line numbers to a failure. After a timeout, a script must know which
+/// lines may have been applied, or it would repeat some. A batch of only line 1 gets no number,
+/// because that line is often the whole input.
 fn naming_lines(mut failure: Failure, first: usize, last: usize) -> Failure {
     let lines = match (first, last) {
         (1, 1) => return failure,

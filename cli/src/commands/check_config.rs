@@ -62,9 +62,11 @@ impl CheckConfig {
         errors
     }
 
-    /// The configuration of a gateway if the file or the environment names a log store, and
-    /// otherwise of a server. Also returns the error in `ROLLCALL_STORE` or a gateway's
-    /// `ROLLCALL_BROKER`, which are not variables of this command.
+    /// Returns a gateway's configuration if the configuration file or the environment names a log
+    /// store, and otherwise a server's.
+    ///
+    /// Also returns the error for an invalid `ROLLCALL_STORE`, or a gateway's invalid
+    /// `ROLLCALL_BROKER`. They are checked here, because `check-config` has no flags for them.
     fn config(&self, file: Option<&str>) -> (Config, Option<InvalidConfig>) {
         let Some(gateway) = configured_gateway(file, None) else {
             return (self.serve.config(), store_variable_error());
@@ -102,8 +104,9 @@ impl CheckConfig {
     }
 }
 
-/// The error in `ROLLCALL_STORE`, if any. Resolving the settings skips an invalid value, so without
-/// this check a gateway's settings would pass as those of a server.
+/// Returns the error for an invalid `ROLLCALL_STORE`. The settings parser skips an invalid value,
+/// so without this check a gateway would seem to have no log store, and its settings would be
+/// accepted as those of an ordinary server.
 fn store_variable_error() -> Option<InvalidConfig> {
     let url = settings::variables::read().remove("ROLLCALL_STORE").filter(|url| !url.is_empty())?;
     let error = url.to_string_lossy().parse::<Address>().err()?;

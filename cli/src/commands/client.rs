@@ -43,9 +43,11 @@ pub(super) fn configure(args: &ClientArgs, builder: Builder) -> Builder {
     builder.servers(&args.servers).timeout(args.timeout_ms.0).roots(args.roots())
 }
 
-/// Replaces the advice of [`no_server_reachable`] if one of `servers` runs but requires TLS. This
-/// asks the servers again, without a token, because a command keeps only one error, usually that of
-/// a port where nothing listens.
+/// Replaces a [`no_server_reachable`] failure with a more exact one if a `ws://` URL in `servers`
+/// leads to a running server that requires TLS.
+///
+/// To find out, it contacts those servers again, without a token. `failure` cannot show it, because
+/// a command keeps only one server's error, usually from a port where nothing listens.
 pub(crate) async fn diagnose(failure: Failure, servers: impl Iterator<Item = &String>) -> Failure {
     if !matches!(&failure, Failure::Unreachable(text) if text.starts_with(HEADLINE)) {
         return failure;

@@ -82,8 +82,9 @@ pub(crate) fn passed_flags(matches: &ArgMatches, sets_unordered: bool) -> Vec<Os
     let mut keys = settings::keys_of::<CommonArgs>();
     keys.extend(settings::keys_of::<GlobalArgs>().into_iter().filter(|key| key != "config"));
     let mut flags = settings::flags(matches, &keys);
-    // Developers reset their databases often. With this flag, the servers remove the data that a
-    // reset outbox database lacks, without waiting for a confirmation.
+    // Developers often reset the PostgreSQL database whose transactions the cluster publishes (the
+    // outbox). With this flag, the servers then delete their own copy of the data that the database
+    // no longer has, without waiting for a confirmation.
     flags.push("--outbox-follow-resets".into());
     if !sets_unordered {
         // The example page for unordered cursors needs this rule.
@@ -115,7 +116,9 @@ impl Dev {
         passed.extend(certificate.iter().flat_map(Certificate::flags));
         let app = self.pusher.then(|| DevApp::create(self.listen, &mut passed)).transpose()?;
         let location = DataLocation::choose(&self.storage)?;
-        // Servers in memory can share archived rooms only through a directory.
+        // A room rule (`--rooms`) may move rooms to the archive, which all servers must share.
+        // Servers that run in memory have no data directory for it, so they get a temporary
+        // directory.
         let has_rules = passed.iter().any(|it| it.as_encoded_bytes().starts_with(b"--rooms="));
         let scratch =
             (has_rules && location.root().is_none()).then(private_temp_dir).and_then(Result::ok);
@@ -154,12 +157,14 @@ impl Dev {
     pub(crate) fn config(&self) -> config::Config {
         let mut config = config::Config::default();
         self.common.clone().apply(&mut config);
-        // Without `[auth]`, accept all clients. A server would otherwise refuse those that come
-        // through a bundler's proxy, and native clients when it has Pusher apps.
+        // Without an `[auth]` table, accept all clients. A server would otherwise refuse clients
+        // that connect through the proxy of a bundler's development server. If Pusher apps are
+        // configured, it would also refuse clients that use Rollcall's own protocol.
         config.open_to_all = config.auth.is_none();
         if !self.storage.in_memory {
-            // The temporary directory does not exist yet. The configuration is validated with the
-            // default data directory in its place, which is assumed to contain no archive either.
+            // Without `--data-dir`, the servers use a temporary directory, which does not exist
+            // yet. Validation checks the default data directory instead, and assumes that it
+            // contains no archive, like the new temporary directory.
             config.data_dir =
                 Some(self.storage.data_dir.clone().unwrap_or_else(|| default_data_dir(config.id)));
         }
@@ -342,8 +347,9 @@ fn spawn(
     };
     command.args(addresses.flags(id));
     command.args(passed).stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true);
-    // The child gets all its settings as flags. Environment variables meant for another server must
-    // not add any. The variables stay set, because a flag can name one as a file.
+    // The child gets all its settings as flags. `FLAGS_ONLY` keeps it from reading further settings
+    // from environment variables, which may be meant for another server. The variables are not
+    // removed, because a flag can name one in place of a file (`env:NAME`).
     command.env(settings::variables::FLAGS_ONLY, "true");
     // Use a separate process group, so that Ctrl-C reaches only this process, which then stops the
     // servers in an orderly way.

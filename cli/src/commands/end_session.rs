@@ -40,7 +40,8 @@ impl EndSession {
         let cluster =
             Servers::new(&self.client).allow(CLIENT_MARGIN).request(Effect::Read, connect).await?;
         super::signals::announce("the session may or may not have been ended");
-        // The client repeats the request with the same id, so it cannot end a newer session too.
+        // The client library retries with the same request id, so the request is applied once. A
+        // retry therefore cannot also end a session that the user has started in the meantime.
         let ended = cluster.end_session(&self.username, self.device).await?;
         cluster.close().await;
         if json {
@@ -63,7 +64,8 @@ impl EndSession {
             args.servers.sort_by_key(|url| url != server);
             Client::builder().token(token)
         } else {
-            // An operator key is sent to no other server.
+            // Without `--token`, the credential is this server's operator key. Restrict the client
+            // to this server, so that the key is not sent to another one.
             args.servers = vec![server.clone()];
             Client::builder().key(token.clone())
         };
@@ -74,7 +76,8 @@ impl EndSession {
     }
 }
 
-/// Lets the client's own timeout come first, because its error names the cause.
+/// Extra time for each connection attempt beyond `--timeout`. The client library's timeout then
+/// fires before this command's, which is better because the library's error names the cause.
 const CLIENT_MARGIN: Duration = Duration::from_secs(1);
 
 const EXAMPLES: &str = "\

@@ -58,7 +58,8 @@ pub(crate) struct Join {
 
 impl Join {
     pub(crate) async fn run(self) -> Result<(), Failure> {
-        // The client's own error names an option that this command does not have.
+        // Check the name here, because the client library's error for a slash names a library
+        // option that this command does not have.
         if self.name.contains('/') {
             return Err(Failure::Usage(format!("NAME {:?} must not contain a slash", self.name)));
         }
@@ -82,9 +83,9 @@ impl Join {
         let sending = send_lines(room.speaker(), &mut lines, has_commands, notice_sender, &tally);
         let closed = output::closed();
         tokio::pin!(sending, closed);
-        // In a script, a closed standard output ends the command only after the first event. The
-        // next program in the pipe may exit at the member list, before the first input line is
-        // sent.
+        // If standard input is not a terminal, ignore a closed standard output until the first room
+        // event has arrived. The next program in a pipe may exit as soon as it has read the member
+        // list, and stopping then could leave the first input line unsent.
         let mut stops_when_closed = io::stdin().is_terminal();
         let result = loop {
             let shown = tokio::select! {
@@ -252,7 +253,8 @@ impl Screen {
         }
         let names: Vec<_> =
             events.members().map(|(name, _)| Escaped::new(name).to_string()).collect();
-        // A member list always includes this client.
+        // A member list always includes this client, so an empty one means that the client has
+        // joined without receiving the list.
         if names.is_empty() {
             return self.line("* joined without the member list".to_owned());
         }
@@ -296,8 +298,9 @@ impl Screen {
 
     fn line(&mut self, text: String) -> Result<(), Failure> {
         match &mut self.terminal {
-            // The printer fails if the line editor has just ended, as after Ctrl-D. No input line
-            // is left to protect.
+            // The printer writes above the line that the user is typing. It fails if the line
+            // editor has just ended, as after Ctrl-D. The user is then no longer typing, so the
+            // text is printed directly.
             Some((printer, _)) => {
                 printer.print(format!("{text}\n")).or_else(|_| output::line(text))
             }

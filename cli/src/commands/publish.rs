@@ -82,7 +82,8 @@ impl Publish {
 
     async fn publish_all(&self, cluster: &Client, signals: &mut Signals) -> Result<(), Failure> {
         let source = Source::choose(self.data.as_ref(), self.text.as_deref());
-        // A commit is queued and retried, which a transient message must not be.
+        // A batch of several messages is sent as a commit, which the client queues and retries.
+        // Transient messages (`--no-store`) must not be queued or retried, so they go one by one.
         let max_batch = if self.no_store { 1 } else { MAX_LINES };
         let mut dropped = 0_u64;
         let publish = async |batch: Vec<Data>| {

@@ -91,7 +91,8 @@ impl Block {
         let body = Some(body(&self.subject, self.ttl_s));
         let call = Call { path: "/v1/blocks", body, result: "expires_at_ms" };
         let subject = Escaped::new(&self.subject);
-        // Some identity providers put a slash in a subject, so this is not an error.
+        // A slash suggests that the operator has passed a username (`room/name`) instead of a token
+        // subject. This is only a warning, because some identity providers put slashes in subjects.
         if self.subject.contains('/') {
             output::stderr_line(format_args!(
                 "warning: {subject} has a slash, like a username; block the token subject that `rollcall who` shows"

@@ -31,7 +31,7 @@ pub(super) struct Servers {
     timeout_text: &'static str,
     /// The position of the server to try first.
     first: usize,
-    /// That server's credential, if it served the last request.
+    /// The credential for the server at position `first`, if that server served the last request.
     current: Option<Operator>,
     has_succeeded: bool,
 }
@@ -63,7 +63,8 @@ pub(super) enum Credential {
 pub(super) enum Retry {
     Never,
     For(Duration),
-    /// Fails at once if no server has ever responded, which suggests a wrong address.
+    /// Retries for this long, like `For`, but fails at once if no server has ever responded, which
+    /// suggests a wrong address.
     OnceReached(Duration),
 }
 
@@ -211,8 +212,9 @@ impl Servers {
                 Ok(success) => break success,
                 Err((position, setback)) => failures.add(position, setback),
             }
-            // Returning cancels the attempts that are waiting for this one to end, before they send
-            // their request.
+            // Stop if no further server may get the request. Returning cancels the attempts on
+            // other servers, which have been waiting for this attempt to end and have sent no
+            // request yet.
             if failures.is_final(effect) {
                 failures.retry_after = None;
                 return None;
@@ -258,8 +260,9 @@ impl Servers {
             Retry::OnceReached(_) if !self.has_succeeded && best.is_silence() => return false,
             Retry::For(window) | Retry::OnceReached(window) => window,
         };
-        // After an earlier success, retry even if the best failure is not temporary, such as a
-        // denied credential. The only server that accepts this command may be down for a moment.
+        // If an earlier request of this command has succeeded, retry even after a failure that is
+        // not temporary, such as a denied credential. The only server that accepts the credential
+        // may be down for a moment, while the others deny it.
         (self.has_succeeded || best.retry_after.is_some())
             && failures.started.elapsed() + pause < window
     }
@@ -295,7 +298,8 @@ impl Failures {
         best.text = match (best.cause, self.unreachable.values().next()) {
             (Cause::Unreachable, _) => client::no_server_reachable(urls, &best.text).to_string(),
             (Cause::Lost, _) => format!("no valid response from {}", best.text),
-            // The unreachable server may be the only one that would accept the command.
+            // One server has rejected the request, and another was unreachable. Report both,
+            // because the unreachable server may be the only one that would accept the command.
             (Cause::Denied | Cause::Foreign | Cause::Refused, Some(error)) => {
                 format!("{}; also cannot reach {error}", best.text.trim_end_matches('.'))
             }

@@ -129,7 +129,8 @@ impl Token {
         output::line(token)
     }
 
-    /// Refuses to generate a key whose public part the server would not read.
+    /// Refuses to generate a signing key if the `[auth]` table reads its public keys from another
+    /// file than `--keys`. The server would never see the new public key.
     fn refuse_second_key(&self, auth: &AuthTable) -> Result<(), Failure> {
         if self.signing_key.exists() {
             return Ok(());

@@ -256,8 +256,8 @@ fn decimal(number: &toml::de::DeInteger<'_>) -> String {
 /// An example of a valid line for this setting.
 fn example(setting: &Setting) -> String {
     let default = setting.arg.get_default_values().first().and_then(|value| value.to_str());
-    // Some settings have their default only in the help, so that the server can tell whether they
-    // were given.
+    // Some flags have no default in clap, so that the server can detect whether they were given.
+    // Their default is stated only in the help text, so read it from there.
     let help = setting.arg.get_help().map(ToString::to_string).unwrap_or_default();
     let documented = help.split_once("[default: ").and_then(|it| Some(it.1.split_once(']')?.0));
     let is_usable = |it: &&str| setting.kind() == Kind::Quantity && setting.check(it).is_ok();

@@ -67,8 +67,8 @@ final class Connection implements TransportListener {
   /// Whether the gateway has reported that it has lost its log store.
   bool isInOutage = false;
 
-  /// Set on a connection to a gateway. It is told whether each call was served, or refused with
-  /// `no_quorum`.
+  /// Set only on a connection to a gateway. It is called with `isServed: true` when the gateway
+  /// serves a request, and with `false` when the gateway refuses one with `no_quorum`.
   void Function({required bool isServed})? onOutcome;
 
   bool get isWelcomed => _isWelcomed;

@@ -116,8 +116,9 @@ final class Link implements ConnectionListener {
     _renewals.add(done);
     _greet(connection, token, (payload, error) {
       if (error == null) _handleRenewal(connection, payload, token);
-      // The next connection uses the new token, because the previous one may expire before the
-      // gateways have their store again.
+      // `no_quorum` means that the gateway has lost its log store, not that the new token is
+      // invalid. Keep the new token for the next connection, because the previous token may expire
+      // before the log store is back.
       if (error?.code == ErrorCode.noQuorum) _token = token;
       if (_renewals.remove(done)) error == null ? done.complete() : done.completeError(error);
       // The token has another subject, so the client must not go on as the previous user.
@@ -187,8 +188,8 @@ final class Link implements ConnectionListener {
     final continuesRound = isGateway && !wasConnected && _servers.continuesRound() && isRefused;
 
     if (isTokenRefused && _refusedTokens == 1) {
-      // The token has probably expired during an outage. The server works, so it is tried again
-      // with a new token.
+      // This is the first refusal of a token, which has probably expired during an outage. The
+      // server itself works, so the client tries the same server again with a new token.
       _failures = 0;
     } else {
       _servers.advance(isUnreachable: isTimeout || !wasConnected && !isTokenRefused);
@@ -275,8 +276,9 @@ final class Link implements ConnectionListener {
   }
 
   void _retry(RollcallException cause, {bool continuesRound = false}) {
-    // After a refusal, the client pauses even before trying a spare URL. Every server may refuse
-    // it, as in an outage of their store.
+    // A spare URL (an advertised address that may be private) is normally tried without a pause. If
+    // a server has responded with a refusal, the client pauses first, because all servers may
+    // refuse it, as when the gateways' log store is down.
     final isRefusal = cause.code != ErrorCode.unreachable && cause.code != ErrorCode.timeout;
     final isImmediate = continuesRound || _servers.isSpare && !isRefusal;
     final pause = isImmediate ? Duration.zero : backoff(_failures++);
@@ -293,8 +295,9 @@ final class Link implements ConnectionListener {
       'members': true,
       'heartbeat_ms': ?_heartbeat?.inMilliseconds,
     });
-    // The client asks for small parts, because it sees only whole messages, and needs them to tell
-    // that a slow line is making progress.
+    // `part_bytes` asks the server to split large responses into small WebSocket messages. The
+    // client sees only complete messages, so it needs frequent ones to detect that a slow
+    // connection is still making progress.
     const envelope = {
       'part_bytes': 4096,
       'upload_progress': true,

@@ -19,8 +19,8 @@ final class Servers {
   List<Uri> _spares = [];
   bool _isSpare = false;
 
-  /// The last URL that this client has used and that a server has advertised. It is remembered
-  /// because a server that is leaving no longer lists itself.
+  /// The most recently used URL among those that servers advertise. It is remembered because a
+  /// server that is leaving the cluster no longer advertises its own URL.
   Uri? _direct;
 
   /// The URLs that several servers advertise, which must lead to a load balancer.
@@ -59,8 +59,8 @@ final class Servers {
       _urls.insert(1 + random.nextInt(_urls.length), added);
     }
 
-    // This server's own advertised URLs go last. The current URL may be another name for it, so
-    // they would probably fail too.
+    // Among the spare URLs, those of the connected server go last. A spare is tried after the
+    // current URL has failed, and another URL of the same server would probably fail too.
     final spares = members.keys.where((url) => !known.contains(url));
     _spares = {...spares.where((url) => members[url] != payload['node']), ...spares}.toList();
   }
@@ -81,8 +81,9 @@ final class Servers {
     _isSpare = isUnreachable && !_isSpare && _spares.isNotEmpty;
   }
 
-  /// A URL at which to look for a gateway that still has the store. Every second turn uses a
-  /// configured URL, which may lead to a gateway that is not listed.
+  /// Picks a URL at which to look for another gateway that can still reach the log store. [turn]
+  /// numbers the tries. Every second one uses a configured URL, which may lead to a gateway that no
+  /// server has advertised.
   Uri alternative(int turn) {
     final urls = turn.isEven || _urls.length == 1 ? _seeds : _urls.sublist(1);
     return urls[random.nextInt(urls.length)];

@@ -178,8 +178,8 @@ class Attempts:
             code = "timeout" if self._error.code == "timeout" else "outcome_unknown"
             subject = "an earlier attempt" if self._error.code == "overloaded" else "the request"
             return RollcallError(code, f"{self._error.message}; {subject} may have been applied")
-        # The room's `data_bytes` limit may have been lowered between two attempts, so `too_large` does not prove that
-        # the earlier one was refused.
+        # An operator may have lowered the room's size limit (`data_bytes`) between two attempts. So `too_large` for a
+        # retry does not prove that the earlier attempt was refused too.
         is_of_rule = error.code == "too_large" and (error.field or "").rpartition(".")[2] in ("set", "data")
         if is_of_rule or error.code in DOUBTFUL_CODES:
             return RollcallError("outcome_unknown", f"{error}; an earlier attempt may have been applied")

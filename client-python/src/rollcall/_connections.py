@@ -83,7 +83,9 @@ class Connections(Recovery, ABC):
             self.refusal = None
 
     def token_failed(self, now: float, error: RollcallError, is_refresh: bool = False) -> None:
-        # Refreshes that keep failing must not postpone the renewal of a valid token.
+        # Recording a failure of the token callback postpones its next automatic call. So a failed refresh that the
+        # application has requested is not recorded while the current token is valid. Otherwise repeated failures could
+        # keep postponing that token's renewal.
         if not is_refresh or self.tokens.usable(now) is None:
             self.tokens.failed(now)
         self._report(error)
@@ -175,13 +177,15 @@ class Connections(Recovery, ABC):
             if self._may_replace and old.node == node and old.path.is_silent and not old.is_replaced:
                 self._may_replace = not self._requests.awaited_on(old.id)
                 if self._feeds.uses(old.id):
-                    # The subscriptions move to the new connection, and their replay may be a slow download. Allow for
-                    # it until the second ping is answered, because the first is sent before the subscriptions.
+                    # The subscriptions move to the new connection, where replaying their missed events may be a slow
+                    # download. Allow extra time until the connection's second ping is answered. The first ping is sent
+                    # before the subscriptions, so its response does not show that the replay has ended.
                     link.path.download.expect_replay(self._now, self._last_id + 2)
                 old.path.standing = Standing.REPLACED
                 self._fail(old)
             elif old.node == node and old.path.is_in_outage:
-                # The old connection's gateway is in an outage, so another gateway may have taken its node id.
+                # Both connections have the same node id, but the old connection's gateway has lost its log store.
+                # Another gateway may have taken over the id meanwhile, so close the old connection.
                 self._drop(old)
         return self._links.welcomed(link, node, read_members(welcome), self._now)
 
@@ -336,10 +340,12 @@ class Connections(Recovery, ABC):
             self._report(read_error(payload))
             self._finish_refresh(read_error(payload))
         elif self._refresh_call is not None and any(it.is_renewed for it in self._links.ready() if it is not link):
-            # Another server has accepted the token, so only this one lags. The next connection fetches a new token.
+            # Another server has accepted the new token, so only this server is behind. Close its connection. The
+            # connection that replaces it fetches a new token.
             self._drop(link)
         else:
-            # If all servers refuse, as in an outage of the store, new connections would fail too.
+            # Keep this connection, and send the token again later. If all servers refuse it, as when the gateways' log
+            # store is down, a new connection would fail too.
             link.is_renewal_refused = True
             if self._refresh_call is not None:
                 is_awaited = self._now < self._refresh_until + self.timeout_s

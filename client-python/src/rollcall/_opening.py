@@ -123,7 +123,9 @@ class Opening:
         out last time do not count against a server that has responded. In an overload, all servers soon time out, so
         the limit then applies to all attempts.
         """
-        # The first pass has no limit, except for unknown gateways: their list may have any number of private addresses.
+        # During the first round of attempts over the server list, any number may run at once. The exception is an
+        # advertised gateway that the client has never reached, because the gateways may advertise any number of
+        # unreachable private addresses.
         is_unknown = server is not None and not server.is_known
         if self.is_first_pass and not (is_unknown and self._servers.gateways):
             return True
@@ -148,8 +150,9 @@ class Opening:
 
     def begin_step(self, now: float, link: int) -> int:
         """Records that an attempt begins to wait for its socket or `Welcome`. Returns the factor for its timeout."""
-        # Timeouts grow only while no connection is healthy. Otherwise a long attempt at a dead address would keep the
-        # client from noticing that the server has restarted at another.
+        # Connection attempts get longer timeouts after earlier ones have timed out, but only while no connection is
+        # healthy. With a healthy one, a long attempt at a server's dead address would keep the client from noticing
+        # that this server has restarted at another address.
         timeouts = self._timeouts if self._healthy_since is None else 0
         if link != self._patient:
             return 1 << min(timeouts, 1)

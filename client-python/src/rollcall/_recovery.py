@@ -238,7 +238,8 @@ class Recovery:
         """
         path = link.path
         upload = path.uploading_until if request.id in path.upload else -inf
-        # Once a probe sent after the request is answered, all events queued ahead of the response have arrived.
+        # A response can be delayed by events that the server has queued ahead of it. Once the server has answered a
+        # ping that was sent after the request, all those events have arrived.
         is_drained = path.proven_at >= request.sent_at + REORDERING_S
         download = path.download.rest_until if is_drained else path.download.until
         until = min(max(upload, download), self._now + MIN_TIMEOUT_S)

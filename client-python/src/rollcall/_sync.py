@@ -297,7 +297,8 @@ class SyncRollcall:
     def revoke(self, subject: Name, *, ttl_s: int | None = None) -> int:
         """Invalidates the subject's tokens for `ttl_s`. Returns the Unix second from which new ones are valid."""
         body = self._body(without_none({"sub": arguments.name("subject", subject), "ttl_s": ttl_s}))
-        # The server waits for the next whole second. A repeated revocation only moves that second.
+        # The server delays its response until the next whole second, and revokes the tokens issued before that second.
+        # A retry is safe, because it only moves this cut-off to a later second.
         call = Call("POST", "/v1/revocations", "issued_before", body, hold_s=1.0)
         return self._refuse_jwts(call, "issued_before")
 

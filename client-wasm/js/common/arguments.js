@@ -111,7 +111,8 @@ export function toNames(value, field = "usernames") {
   try {
     return value.map((name, index) => toName(`${field}[${index}]`, name));
   } catch (error) {
-    // Only the message names the item, because `field` is the name of an argument.
+    // The error's message names the invalid item, as in `usernames[2]`. Its `field` property must be the name of an
+    // argument, so reset it to the name without the index.
     throw Object.assign(/** @type {Failure} */ (error), { field });
   }
 }
@@ -229,7 +230,8 @@ export function readOptions(method, given, known) {
 }
 
 /**
- * Refuses an option that is present without a value, because a missing value must not widen an audience or a deletion.
+ * Throws if the option `name` is present but empty, as in `{ to: undefined }`. Treating it as omitted would send a
+ * message to more recipients, or delete more, than the caller intended.
  * @param {object} given
  * @param {string} name
  * @param {string} effect What omitting the option does.

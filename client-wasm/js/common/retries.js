@@ -1,4 +1,5 @@
-// The retry of a call that opens a handle, for the hooks, the elements and the entry `retry`. The core does not load it.
+// Retries a call that opens a handle, such as `join`. The React hooks, the HTML elements and the package's `retry`
+// entry point use this module. The main client does not load it.
 
 import { TEMPORARY_CODES, failure } from "./arguments.js";
 
@@ -42,7 +43,8 @@ function pause(ms, signal) {
 export const isTemporary = (/** @type {RollcallError} */ error) => TEMPORARY_CODES.includes(error?.code);
 
 /**
- * Whether a server has refused the request. Only a server's `unauthenticated` names a field.
+ * Whether the error is a server's refusal, rather than a temporary or local failure. The client also raises
+ * `unauthenticated` itself, but only a server's error with that code has a `field`.
  * @param {RollcallError} error
  */
 export const isRefusal = ({ code, field }) =>

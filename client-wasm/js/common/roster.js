@@ -56,12 +56,13 @@ export class Roster {
   #prefix;
   #username;
   #snapshotRevision;
-  /** Whether the replayed changes that the snapshot already contains become events. */
+  /** Whether to report a replayed change as a room event although the initial member list already reflects it. */
   #reportsReplay = false;
   /** @type {Map<string, Member>} By username. */
   #members = new Map();
   /**
-   * The same members, maintained only while the application reads them after every change.
+   * The values of `#members` as an array. It is kept up to date only while the application reads the member list after
+   * every change.
    * @type {Member[] | undefined}
    */
   #list;

@@ -1,6 +1,8 @@
-// Lets the readers of subscriptions run before they count as slow. `src/driver/turns.rs` decides when.
+// Lets the application read a subscription's buffered events before the client pauses the subscription as too slow.
+// `src/driver/turns.rs` decides when to wait for that.
 //
-// A timer would be simpler, but the socket would keep delivering meanwhile, into a queue without a bound.
+// The wait uses microtasks. A timer would be simpler, but the socket would keep delivering messages meanwhile, into a
+// queue without a bound.
 
 let reads = 0;
 

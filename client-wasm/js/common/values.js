@@ -35,7 +35,8 @@ function copyPart(value, depth) {
 
   const copy = Object.fromEntries(Object.entries(value).map(([key, part]) => [key, copyPart(part, depth + 1)]));
   if (!isClassInstance(value)) return copy;
-  // Options may be inherited, and their getters may need the original's private fields.
+  // A class instance may provide options through getters on its prototype, which may read private fields that the copy
+  // lacks. So the copy gets a prototype that runs those getters on the original object.
   const inherited = new Proxy(Object.getPrototypeOf(value), { get: (base, key) => Reflect.get(base, key, value) });
   return Object.setPrototypeOf(copy, inherited);
 }

@@ -1,7 +1,8 @@
-// One handle, shared by the elements that need it: its retries, its state and its end.
+// A channel is one room handle that several HTML elements share. It retries opening the handle, tracks its state, and
+// closes it.
 //
-// Turbo and htmx replace elements all the time. A channel outlives its last element for a moment, and a new handle opens
-// before the previous one leaves, so that other members see no leave.
+// Turbo and htmx replace elements all the time. So that other members do not see the user leave, a channel stays open
+// for a moment after its last element is removed, and opens a new handle before it closes the previous one.
 
 import { failure, warnOnce } from "../common/arguments.js";
 import { isRefusal, isTemporary, repeat } from "../common/retries.js";

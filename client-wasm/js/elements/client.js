@@ -41,7 +41,7 @@ export function followSignIn() {
   const current = setting("token-url") ?? "";
   if (tokenUrl === undefined || current === tokenUrl) return;
   tokenUrl = current;
-  // After a failure, the next element tries again.
+  // If the refresh fails, forget the token URL, so that the next call sees a changed URL and refreshes again.
   signingIn = connecting?.then((client) => client.refreshToken()).catch(() => (tokenUrl = null));
 }
 

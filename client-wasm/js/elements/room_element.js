@@ -1,7 +1,9 @@
-// What both elements share: following their attributes and their place in the page.
+// The base class of <rollcall-stream> and <rollcall-presence>. It reacts when an element's attributes change, and when
+// the element is added to or removed from the page.
 //
-// A morph keeps an element, and resets its attributes to those that the server rendered. That removes `state`, so every
-// morph is noticed, and counts as a new rendering.
+// Turbo and htmx can update a page in place (a morph), which keeps an element but resets its attributes to those that
+// the server rendered. That removes the `state` attribute, which this script sets. So the element notices every morph,
+// and treats it as newly rendered HTML.
 
 import { followSignIn } from "./client.js";
 
@@ -46,7 +48,7 @@ export class RoomElement extends Base {
   }
 
   /**
-   * Sets an attribute without counting as a new rendering.
+   * Sets an attribute, without the element mistaking the change for newly rendered HTML from the server.
    * @param {string} name
    * @param {string} value
    */

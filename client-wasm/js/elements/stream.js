@@ -1,8 +1,9 @@
 // <rollcall-stream>: applies a room's HTML fragments, and fires `rollcall:change` for every other change.
 //
-// An element without `since` was rendered at an unknown time, so it fires once. If the fetch that follows replaces the
-// element, its successor would fire too, forever. A successor at the same URL therefore fires only if the room has changed
-// since its predecessor arrived. One change then causes at most two fetches, and a change during a fetch is not missed.
+// A page typically fetches new HTML on that event. An element without a `since` revision was rendered at an unknown
+// time and may be outdated, so it fires the event once. If the fetched HTML replaces the element, the new element would
+// fire too, and so on forever. A new element at the same URL therefore fires only if the room has changed since the
+// previous element arrived. One change then causes at most two fetches, and a change during a fetch is not missed.
 
 import { Channel, leave } from "./channel.js";
 import { applyFragment, isFragment } from "./fragments.js";
@@ -39,7 +40,10 @@ class Stream {
   #url;
   /** Whether the room may have changed since the last rendering arrived. */
   #hasChanged = false;
-  /** Whether the page's HTML, whose handle is still opening, may lack a change from before it arrived. */
+  /**
+   * Whether the page's HTML may lack a change that the room had before that HTML reached the browser. It is checked and
+   * reset once the room handle for that HTML has opened.
+   */
   #mayBeBehind = false;
   #gapAtMs = -Infinity;
   #events = new Throttle(() => this.#announce());

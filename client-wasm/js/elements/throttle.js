@@ -1,4 +1,5 @@
-// Turns a burst of requests into few calls, the last of which follows the last request.
+// Limits how often a callback runs. A burst of `request()` calls runs it only a few times, and the last run always
+// comes after the last request.
 
 /** A new throttle is paused, and makes no call before `resume`. */
 export class Throttle {

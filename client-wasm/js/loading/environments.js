@@ -27,7 +27,10 @@ export const environments = {
     }
   },
 
-  /** Throws in an edge runtime. Loading can fail earlier there, but no advice about the module's location would help. */
+  /**
+   * Throws if the runtime forbids compiling WebAssembly, as edge runtimes do. Finding the module can fail there first,
+   * but advice about its location would not help, because it could not be compiled anyway.
+   */
   checkCompiler() {
     try {
       new WebAssembly.Module(REFERENCE_TYPES_PROBE);

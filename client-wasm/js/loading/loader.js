@@ -63,7 +63,7 @@ export function load(init, wasmUrl) {
 }
 
 /**
- * Loads another copy of the client, if the entry has a way to.
+ * Loads the standalone build of the client as a fallback, if the package's entry point has set `source.replace`.
  * @param {unknown} error Why a part of this copy is missing.
  */
 export const findReplacement = (error) => source.replace?.(error).catch(() => undefined);

@@ -1,6 +1,7 @@
-// The client of one RollcallProvider, and the feeds that its components share.
+// The client of one RollcallProvider, and the feeds that its components share. A feed wraps one room handle as a store
+// that React hooks subscribe to.
 
-// Imported by package name, so that Node.js (component tests) gets its own entry.
+// The client is imported by package name, so that component tests in Node.js get the package's Node.js entry point.
 import { Rollcall } from "rollcall-client";
 import { MAX_RETRY_MS, jitter } from "../common/retries.js";
 import { copyArgument } from "../common/values.js";
@@ -33,8 +34,8 @@ export class Connection {
   /** @type {Map<string, Set<OnReset>>} By feed, the functions that render its mounted hooks, hidden or not. */
   #holders = new Map();
   /**
-   * The client whose changes of user and permissions are observed. It stays set after `client` is cleared, while hidden
-   * hooks still have feeds.
+   * The client that is watched for changes of user and permissions. It stays set after `this.client` is cleared, for as
+   * long as hooks in hidden components keep their feeds (the stores with their last values).
    * @type {Rollcall | undefined}
    */
   #followed;
@@ -150,8 +151,8 @@ export class Connection {
   }
 
   /**
-   * Applies a hook's `meta` until the returned function is called. Of the hooks of one member, the latest to change
-   * wins.
+   * Sets a hook's `meta` as the member's metadata until the returned function is called. If several hooks have joined
+   * as the same member, the `meta` that changed most recently is used.
    * @param {object} owner Identifies the hook.
    * @param {string} key
    * @param {Meta} meta
@@ -267,7 +268,8 @@ export class Connection {
   }
 
   /**
-   * Discards the values that hidden hooks keep for this room and member, because they would be refused too.
+   * After a server has refused a member access to a room, discards the values that hooks in hidden components still
+   * keep for the same room and member. Those hooks would be refused too when they rejoin.
    * @param {Source} refused The source of the feed that was refused with `forbidden`.
    */
   #dropRoom({ room, as }) {

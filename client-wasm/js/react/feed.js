@@ -1,7 +1,8 @@
-// One handle as an external store for React: immutable snapshots, shared by its subscribers.
+// A feed wraps one room handle as an external store for React. It produces immutable snapshots, which all hooks that
+// subscribe to it share.
 //
-// React ends the subscriptions of hidden components. A feed that only they use pauses: it leaves its room, and keeps its
-// last values until the next join has refreshed them.
+// React unsubscribes the hooks of hidden components. If only such hooks use a feed, the feed pauses: it leaves its
+// room, and keeps its last values until the next join has refreshed them.
 
 import { failure, invalid } from "../common/arguments.js";
 import { HAS_LOST_POSITION, RESTORE } from "../common/handle.js";
@@ -58,7 +59,7 @@ export class Feed {
   #subscribers = new Set();
   /** The hooks that have subscribed. */
   #hooks = new WeakSet();
-  /** The next snapshot, apart from what is read from the handle. */
+  /** The fields of the next snapshot for React, such as `status` and `error`, except those read from the handle. */
   #next = CONNECTING;
   /** @type {Registration} */
   #registration = {};
@@ -100,7 +101,7 @@ export class Feed {
   #logins = 0;
   /** @type {Snapshot | undefined} The values from before a pause. */
   #kept;
-  /** Whether the handle has yet to load the messages of `#kept`. */
+  /** Whether the new handle has yet to reload the messages that the hooks showed before the feed paused (`#kept`). */
   #isRestoring = false;
   /**
    * By room, the last message that was passed to `onMessage`.
@@ -253,7 +254,8 @@ export class Feed {
     this.#announced.clear();
     this.#state?.clear();
     this.#publishReset();
-    // An attempt in progress needs no restart, because the client fails it if the previous user started it.
+    // An attempt to open the handle needs no restart if it is in progress. If it began under the previous user, the
+    // client makes it fail.
     if (this.#isOpening || this.#isPaused) return;
     clearTimeout(this.#timers.retry);
     this.#start();
@@ -487,8 +489,8 @@ export class Feed {
   async #restore(handle, kept, retryMs = MIN_RETRY_MS) {
     const { kind, options } = this.#source;
     try {
-      // With `since`, the replay delivers these messages again, and pages of history could overtake it. So only wait
-      // for the replay, with a ping.
+      // With the `since` option, the new subscription replays the previously shown messages by itself, and pages loaded
+      // from history could arrive ahead of that replay. So load nothing, and send a ping only to wait for the replay.
       if (kind === "feed" && this.#since !== undefined && kept === this.#kept) await this.#client?.ping();
       else if (kind === "feed") await this.#rooms.restore(kept.messages, options.user, this.#client?.welcome?.subject);
       else await Object(this.#list)[RESTORE]?.(kept);
@@ -600,8 +602,8 @@ export class Feed {
   #report(error) {
     const client = Object(this.#client);
     this.#readCause();
-    // If `getToken` fails only while the servers are unreachable, the client has no reconnect cause. The hook then
-    // shows an outage instead of a token error.
+    // If `getToken` fails only while the servers are unreachable, `client.reconnectCause()` returns nothing. The hook
+    // then reports no token error, and shows only that it is reconnecting.
     const isOutage = client.welcome && client.state !== "connected" && client.reconnectCause && !this.#cause;
     const isTokenFailure = error?.code === "unauthenticated" && !isRefusal(error);
     this.#set({ error: isOutage && isTokenFailure ? null : error });
@@ -614,7 +616,8 @@ export class Feed {
     this.dropKept(error);
     this.#state?.end();
     this.#set({});
-    // The error may concern a room that has left the list, or the last one before another was added.
+    // Open a new handle if the hook's list of rooms has changed since the failed attempt. The refusal may concern a
+    // room that is no longer listed, or the last remaining room before another was added.
     if (isRefusal(error) && this.#rooms.hasUntriedRooms && !this.#isClosed && !this.#isPaused) this.#reopen();
   }
 

@@ -1,5 +1,6 @@
-// The room state that React renders. It follows a handle key by key, and copies all keys only if they are read.
-// Its `StateGroup` decides when it does so.
+// A copy of a handle's room state, for React to render. It is updated key by key, and builds an object with all keys
+// only if a component reads that object. Its `StateGroup`, which keeps the copies of one room consistent with each
+// other, decides when it is updated.
 
 import { apply, isSame } from "../common/changes.js";
 import { compareCodePoints, sortedIndex } from "../common/values.js";
@@ -116,8 +117,9 @@ export class StateCopy {
   }
 
   /**
-   * Shows a new write as pending. A live copy applies it to its own value, because the handle may already have a commit
-   * that the other copies have not received yet.
+   * Shows a new write as pending. A copy that is following its handle (phase "live") applies the write to its own value
+   * instead of reading the handle's. The handle may already have a commit that the room's other copies have not
+   * received yet.
    * @param {Write} write
    */
   showWrite(write) {
@@ -240,7 +242,7 @@ export class StateCopy {
   }
 
   /**
-   * The applied writes that are newer than the key's entry.
+   * The writes to `key` that the server has applied, but that are newer than this copy's entry for the key.
    * @param {string} key
    */
   #unshown(key) {

@@ -1,5 +1,6 @@
-// The copies of one room's state that one member's feeds render. Each feed has its own subscription, so a commit
-// reaches them at different times. The copies are therefore updated together, when their handles agree.
+// Keeps consistent the copies of one room's state that React renders for one member. Each copy belongs to a feed (the
+// store around one handle) with its own subscription, so a commit reaches the copies at different times. They are
+// therefore updated together, once their handles have received the same commits.
 
 import { IS_RESUMING, PENDING_COMMITS } from "../common/handle.js";
 import { nameOf } from "./source.js";
@@ -84,7 +85,8 @@ export class StateGroup {
       copy.outdate(keys);
       // With several copies, `addWrites` shows a write in all of them, so this one is only marked as outdated.
       if (cause !== "write" || (commits && this.#copies.size > 1)) return this.#copies.get(copy)?.onOutdated();
-      // This runs for each write of a burst, and a lone copy has no other to agree with.
+      // If this is the room's only copy of the state, update it directly. It need not be compared with other copies,
+      // and this code runs for each write of a burst.
       if (this.#copies.size === 1 && copy.phase === "live") copy.update();
       else this.update(copy);
       this.#copies.get(copy)?.onWrite();
@@ -128,7 +130,8 @@ export class StateGroup {
   }
 
   /**
-   * Adds a commit to the other handles, each of which finds out when its own entries include it.
+   * Shows a commit that one handle has sent as pending in the group's other handles. Each of them detects by itself
+   * when its own state includes the commit.
    * @param {Parameters<CommitListener>} request
    * @param {StateCopy} sender
    */
@@ -150,7 +153,8 @@ export class StateGroup {
 
     for (const [copy, listener] of this.#copies) {
       for (const write of writes) copy.recordOutcome(write, outcome);
-      // Skip a live copy if the commit has reached the handles, because its own handle reports the commit's end.
+      // Skip a copy that is following its handle if the commit was passed to the handles (`commit.request` is set).
+      // That copy's own handle reports when the commit is no longer pending.
       if (copy.phase === "live" && writes[0].commit.request) continue;
       const followed = writes.filter(({ key }) => copy.follows(key));
       for (const write of followed) copy.endWrite(write, outcome);
@@ -177,7 +181,8 @@ export class StateGroup {
   }
 
   /**
-   * The copies whose handles have the same whole commits. One that is not live yet is left out until it has caught up.
+   * Returns the state copies that can be updated now, because their handles have received the same complete commits. A
+   * copy that does not follow its handle yet is left out until that handle has caught up with the others.
    * @param {boolean} isStalled
    */
   #findReady(isStalled) {

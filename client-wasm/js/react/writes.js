@@ -107,9 +107,11 @@ export class Writes {
   }
 
   /**
-   * Whether a commit must wait for an earlier one. It waits for a conflicting commit of another device, which this
-   * handle must not send: its ephemeral entries would belong to the wrong registration. It also waits for a blocked
-   * commit of its own device, to keep their order.
+   * Whether a commit must wait for an earlier, unsent commit of the same member.
+   *
+   * It waits for a conflicting commit of another device. This handle must not send that one itself, because ephemeral
+   * entries (which last only as long as their writer's registration) would then belong to the wrong device. A commit
+   * also waits for a blocked commit of its own device, to keep their order.
    * @param {Commit} commit
    * @param {unknown} changes
    */
@@ -146,8 +148,9 @@ export class Writes {
   }
 
   /**
-   * The waiting commits that must be sent before this one, up to the last that writes one of its keys. This one may be
-   * based on them, so they would undo it if they waited for their own hook's join.
+   * Returns the member's unsent earlier commits, up to the last one that writes a key of `commit`. They must be sent
+   * first, because `commit` may be based on their values. If they kept waiting for their own hook to join the room,
+   * they would be applied after `commit` and overwrite it.
    * @param {Commit} commit
    * @param {unknown} changes
    */

@@ -45,7 +45,8 @@ export function useYjs(room, options) {
   const create = () => new DocumentStore(connection, source, { ...providerOptions, readOnly }, doc ?? immediate);
   const store = useMemo(create, [connection, doc, toKey([source, providerOptions, immediate])]);
   useEffect(() => void store.setReadOnly(readOnly), [store, readOnly]);
-  // `<Activity>` ends all other effects of a hidden component.
+  // The document is held in an insertion effect, because React's `<Activity>` ends all other kinds of effect when it
+  // hides a component.
   const [, render] = useReducer((count) => count + 1, 0);
   useInsertionEffect(() => (CAN_HIDE ? store.hold(render) : undefined), [store]);
   return useSyncExternalStore(
@@ -159,7 +160,8 @@ class DocumentStore {
 
   /** @param {() => void} render Renders the hook, also while it is hidden. */
   hold(render) {
-    // The application keeps its own document.
+    // A document that the application has passed in (`#ownership`) need not be held while the hook is hidden, because
+    // the application keeps it.
     if (!this.#source || this.#ownership) return undefined;
     this.#isHeld = true;
     const release = this.#connection.hold([toKey(this.#source)], (cause) => {
@@ -181,7 +183,8 @@ class DocumentStore {
   async setReadOnly(readOnly) {
     this.#options.readOnly = readOnly;
     const provider = this.#provider;
-    // A read-only provider would no longer save the earlier edits. A refusal reaches `error`.
+    // Save the pending edits first, because the provider would not save them once it is read-only. A rejection is
+    // ignored here, because a server's refusal is reported in the hook's `error`.
     if (readOnly && provider?.readOnly === false && !provider.saved) await provider.flush().catch(() => {});
     if (provider && readOnly === this.#options.readOnly) provider.readOnly = readOnly;
   }
@@ -232,7 +235,7 @@ class DocumentStore {
         this.#provider.connect();
         await this.#provider.flush();
       } catch (error) {
-        // Without a feed, another hook has taken the document over.
+        // Log that the edits are lost, unless `#feed` is unset. In that case, another hook has taken the document over.
         if (!this.isMounted && this.#feed) {
           console.error("rollcall: useYjs() was unmounted with edits that cannot be saved", error);
         }
@@ -249,7 +252,10 @@ class DocumentStore {
     this.close();
   }
 
-  /** A client that never connected cannot notice a change of user, so it might save the edits as the next one. */
+  /**
+   * Whether unsaved edits should wait for the room to be joined. They do not if the client has never connected: it
+   * could not notice a change of user, and so might save the edits under the next user's identity.
+   */
   get #awaitsJoin() {
     return (
       (this.#isKept ? !this.#provider?.saved : !this.#provider && !this.snapshot.saved) &&

@@ -121,8 +121,9 @@ export class StateStore {
     }
 
     this.#advance(revision);
-    // Stop showing the writes as pending that the state now includes. After a snapshot, that is all confirmed writes:
-    // none of their events will follow, and revisions may have restarted.
+    // A write is shown as pending until the local state includes it, so clear the writes up to this revision. After a
+    // snapshot, clear every write that the server has confirmed: no event for it will follow, and its revision cannot
+    // be compared, because the cluster's revisions may have restarted.
     this.#settle(rooms.length > 0 ? Infinity : revision, events);
     return events;
   }
@@ -166,7 +167,7 @@ export class StateStore {
       entries?.delete(key);
       return { ...event, deleted: true };
     }
-    // Engines concatenate long strings without copying them.
+    // Appending to a long value is cheap, because JavaScript engines concatenate strings without copying them.
     event.value = append === undefined ? decodeBytes(change, "set").set : (entries?.get(key)?.value ?? "") + append;
     if (append !== undefined && (!earlier || earlier.append !== undefined)) {
       event.append = (earlier?.append ?? "") + append;

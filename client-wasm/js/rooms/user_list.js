@@ -1,5 +1,5 @@
-// The `users` of a watch that is being iterated. It follows the events, because a copy out of the WebAssembly module
-// serializes and parses every user.
+// The `users` list of a subscription whose events the application iterates over. The list is updated in JavaScript from
+// each event, because fetching it from the WebAssembly module again would serialize and parse every user.
 
 import { compareCodePoints, sortedIndex } from "../common/values.js";
 
@@ -41,8 +41,9 @@ export class UserList {
     this.#revision = revision;
 
     const { type, username } = change;
-    // Skip a replayed event, which the snapshot already reflects. During a replay, the cursor is behind the watch's
-    // revision. The event's own revision is no test, because the events that repair a gap have old revisions too.
+    // Skip a replayed event, which the initial user list already reflects. A replay is recognized by the cursor being
+    // behind the subscription's revision. An old revision on the event itself does not indicate a replay, because the
+    // events that bring the list up to date after a gap have old revisions too.
     if (!type.startsWith("User") || Number(cursor.split(":").pop()) !== revision) return;
 
     const at = sortedIndex(users, (user) => compareCodePoints(user.username, username));

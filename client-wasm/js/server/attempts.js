@@ -64,8 +64,8 @@ export class Attempts {
 
   /**
    * Starts an attempt and returns true, or postpones it and returns false. After `outcome_unknown`, the write may still
-   * be in the cluster's queue, and a retry would add to the load. So the retry needs the retry budget, unless a write
-   * that was sent later has succeeded.
+   * be in the cluster's queue, and a retry would add to the load. So such a retry waits until the client's limit on
+   * retries (`#copies`) allows it, unless a write that was sent later has already succeeded.
    * @param {number} now
    */
   begin(now) {
@@ -190,8 +190,8 @@ export class Attempts {
         `${this.#error.message}; ${subject} may have been applied`,
       );
     }
-    // The room's `data_bytes` limit may have been lowered between two attempts, so `too_large` does not prove that the
-    // earlier one was refused.
+    // An operator may have lowered the room's size limit (`data_bytes`) between two attempts. So `too_large` for a
+    // retry does not prove that the earlier attempt was refused too.
     const isOfRule = refusal.code === "too_large" && /\b(?:set|data)$/.test(refusal.field ?? "");
     return CONTENT_CODES.includes(refusal.code) && !isOfRule
       ? refusal
@@ -205,7 +205,8 @@ export class Attempts {
    * @param {number} afterMs
    */
   #waitForArchive(now, reason, afterMs) {
-    // Only this server's credentials or route may be at fault.
+    // If this server cannot reach the archive, try the next server. The cause may be this server's own storage
+    // credentials or network route.
     if (reason === "archive_unreachable") this.server = (this.server + 1) % this.#servers;
     this.#cause = `; a server last reported: ${this.#error.message.split(";")[0]}`;
     this.#wait(now, afterMs);

@@ -12,7 +12,8 @@ use super::{Core, Driver};
 use crate::host::{self, Callback};
 
 impl Core {
-    /// Holds back socket events, and pauses no reader, until the readers have had their turn.
+    /// Gives the application a turn to read its buffered events. Until the turn ends, new socket
+    /// events are held back, and no reader is paused for being slow.
     pub(super) fn start_turn(&mut self, driver: &Driver) {
         if self.held.is_some() {
             return;

@@ -54,7 +54,8 @@ impl Choice {
         self.folder.as_deref().map(|folder| folder.trim_end_matches('/'))
     }
 
-    /// The chosen backup in the folder of `newest`.
+    /// Returns the backup that `--before` selects among those in the same archive folder as
+    /// `newest`. Without that flag, returns `newest`.
     fn backup(&self, source: &Source, newest: &Candidate) -> Result<Candidate, Failure> {
         let Some(time_ms) = self.before else { return Ok(*newest) };
         let chosen = source.before(newest, time_ms).map_err(refused)?;
@@ -239,8 +240,10 @@ fn describe(candidate: &Candidate, loaded: &Loaded) -> String {
     )
 }
 
-/// Warns about the writes that this backup lacks from each cluster that its own was restored from.
-/// Such a cluster may have kept running after the restore, as production does beside a clone.
+/// Returns warnings about writes that the `loaded` backup lacks.
+///
+/// The backup's cluster may itself have been restored from an earlier cluster. That one may have
+/// kept accepting writes after the restore, as production does beside a clone.
 fn omissions(loaded: &Loaded, candidates: &[Candidate]) -> impl Iterator<Item = String> {
     loaded.ancestors().filter_map(|(folder, restored_ms)| {
         let ancestor = candidates.iter().find(|candidate| candidate.folder() == folder)?;

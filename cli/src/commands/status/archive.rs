@@ -36,7 +36,8 @@ pub(super) struct Archive {
 struct Access {
     node: u32,
     location: Option<String>,
-    /// `None` if the server was not reached, or the cluster has no folder to read yet.
+    /// Whether this server can reach the archive. `None` if the server itself was not reached, or
+    /// if the cluster has no folder (its own part of the archive) to read yet.
     reachable: Option<bool>,
     error: Option<String>,
 }
@@ -61,7 +62,8 @@ struct Report {
 /// Asks `server`, which reported `status`, and then the other members. Returns `None` if the
 /// cluster has no archive.
 pub(super) async fn fetch(args: &ClientArgs, server: &str, status: &Status) -> Option<Archive> {
-    // Only operators get the version, or the archive's status.
+    // A server reports its version only to operators. Without a version, the caller is no operator,
+    // and would not get the archive's status either.
     status.version.as_ref()?;
     let own = ask(args, server)
         .await

@@ -1,4 +1,5 @@
-//! The lines of `rollcall status` about the archive's folders that this cluster does not write.
+//! The lines of `rollcall status` about archive folders that this cluster does not write to. Each
+//! cluster incarnation writes to its own folder in the archive's directory or bucket.
 
 use std::time::Duration;
 
@@ -7,7 +8,8 @@ use serde::{Deserialize, Serialize};
 use super::uptime;
 use crate::output::counted;
 
-/// These folders as `GET /archive` reports them.
+/// The archive folders of earlier incarnations and of other clusters, as `GET /archive` reports
+/// them.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Folders {
     old_folders: Vec<OldFolder>,
@@ -68,7 +70,8 @@ struct OldFolder {
     /// The age of the folder's newest canary, a small object that a running cluster writes
     /// regularly. `None` if the server could not list the canaries.
     idle_ms: Option<u64>,
-    /// The date of the backup whose restore left the folder behind.
+    /// When the backup was taken whose restore made the cluster switch from this archive folder to
+    /// a new one.
     backup_at_ms: Option<u64>,
     written_after_backup: Option<bool>,
     has_backups: bool,
@@ -100,7 +103,9 @@ impl OldFolder {
             Some(true) => {
                 "; warning: it was written after the backup that this cluster came from, and may hold newer history"
             }
-            // There is no date after `rescue`, `resume`, or a restore by an older release.
+            // It is unknown whether the folder has newer data than this cluster. Either the storage
+            // did not respond, or there is no backup date to compare with, as after `rescue`,
+            // `resume`, or a restore by an older release.
             None if self.deletable || self.has_backups => {
                 "; warning: it may hold history that this cluster lacks"
             }
