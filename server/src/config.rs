@@ -109,9 +109,10 @@ impl Config {
         self.tuning.broker = broker;
     }
 
-    /// Names the header in which [`Config::trust_proxies`] send the client's address, such as
-    /// `X-Real-IP`. Default none: the address comes from `X-Forwarded-For`. Replacing
-    /// [`Config::tuning`] resets it.
+    /// Sets the header in which the proxies of [`Config::trust_proxies`] send the client's address,
+    /// such as `X-Real-IP`. Default none: the address comes from `X-Forwarded-For`.
+    ///
+    /// The name is stored in [`Config::tuning`], so assigning a new value to that field resets it.
     pub fn set_client_address_header(&mut self, name: Option<String>) {
         self.tuning.client_address_header = name;
     }
@@ -229,9 +230,10 @@ impl Log {
 }
 
 impl Config {
-    /// Whether a local process may connect as a peer without the cluster secret. The server must be
-    /// reachable only through loopback. If it authenticates clients, it must also have peers
-    /// configured.
+    /// Whether a local process may connect as a peer without the cluster secret.
+    ///
+    /// That requires that no secret is configured, and that this server is reachable only through
+    /// loopback. If this server authenticates clients, its `members` must also list other servers.
     pub(crate) fn trusts_this_machine(&self) -> bool {
         let expects = !self.requires_token() || !self.members.is_empty();
         let is_private = self.is_loopback_only() && !self.is_behind_proxy();
@@ -243,7 +245,8 @@ impl Config {
         !self.requires_token() && self.is_loopback_only() && !self.is_behind_proxy()
     }
 
-    /// Whether the server needs no token only because it listens on loopback.
+    /// Whether the server accepts clients without a token although `open_to_all` is not set. That
+    /// is allowed only because the server listens on loopback.
     pub(crate) const fn relies_on_loopback(&self) -> bool {
         !self.requires_token() && !self.open_to_all
     }

@@ -197,7 +197,8 @@ impl Context {
         is_cut_off || self.draining.load(Ordering::Relaxed)
     }
 
-    /// Announces whether this server postpones the expiry of sessions.
+    /// Sets the flag by which this server informs the other servers that it is postponing the
+    /// expiry of disconnected sessions.
     pub(crate) fn set_postponing(&self, is_postponing: bool) {
         if self.advisory.borrow().is_postponing != is_postponing {
             self.advisory.send_modify(|advisory| advisory.is_postponing = is_postponing);
@@ -205,7 +206,9 @@ impl Context {
     }
 
     /// Records whether this cluster is a rehearsal: a test restore, which must store no backups.
-    /// The node calls this before it lets the archiver start, because the archiver stores them.
+    ///
+    /// The task that applies the replicated log calls this before it starts the archiver, the
+    /// component that would store the backups.
     pub(crate) fn set_rehearsal(&self, is_rehearsal: bool) {
         if self.is_rehearsal() != is_rehearsal {
             self.is_rehearsal.store(is_rehearsal, Ordering::Relaxed);
@@ -216,7 +219,8 @@ impl Context {
         self.is_rehearsal.load(Ordering::Relaxed)
     }
 
-    /// The interval of periodic backups. A rehearsal stores none, whatever its configuration says.
+    /// The interval of periodic backups. It is `None` in a rehearsal (a cluster that was restored
+    /// as a test), even if `backup_every_s` is set.
     pub(crate) fn backup_every(&self) -> Option<Duration> {
         self.config.tuning.backup_every().filter(|_| !self.is_rehearsal())
     }

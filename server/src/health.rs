@@ -43,8 +43,9 @@ fn assess(status: &Status, answered: bool) -> (Health, String) {
         let faults = status.archive_faults.as_deref().unwrap_or_default();
         let (health, state) = match (answered || others_serve, current == total) {
             (false, _) => (Health::Unavailable, "Lookups unavailable"),
-            // These problems change only the text. The verdict stays `Healthy`, because released
-            // programs read it as the state of the servers alone.
+            // These problems change only the summary text. The verdict stays `Healthy`, because
+            // programs of earlier releases take the verdict to describe only whether the servers
+            // are up and current.
             (true, true) if !faults.is_empty() => (Health::Healthy, "Archive fault"),
             (true, true) if !refusals.is_empty() => (Health::Healthy, "Writes refused"),
             (true, true) if warns(OUTBOX_UNAVAILABLE) => (Health::Healthy, "Outbox unavailable"),

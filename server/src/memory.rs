@@ -49,9 +49,11 @@ pub struct Allocator {
 }
 
 impl Allocator {
-    /// Declares how to measure the live allocations, and how to return freed memory to the kernel.
-    /// Without this, a server cannot tell data from memory that is free for reuse, so it warns but
-    /// refuses nothing.
+    /// Registers the functions that measure the live allocations and return freed memory to the
+    /// kernel.
+    ///
+    /// Without them, a server cannot distinguish memory that holds data from memory that is free
+    /// for reuse. It then warns when memory is low, but refuses no writes.
     pub fn declare(live_bytes: fn() -> u64, release: fn()) {
         ALLOCATOR.get_or_init(|| Self { live_bytes, release });
     }
@@ -109,8 +111,11 @@ impl Memory {
         self.pressure().admits(stored, growth)
     }
 
-    /// Records that `stored` bytes of state and messages fit, unless the memory is full. After a
-    /// deletion, writes may grow back to that size.
+    /// Records that room state and messages of `stored` bytes in total have fitted into memory. It
+    /// does nothing while the memory is full.
+    ///
+    /// If the memory becomes full later and data is then deleted, writes may grow the data back to
+    /// the recorded size.
     pub(crate) fn observe(&self, stored: usize) {
         self.pressure().observe(stored);
     }
@@ -179,7 +184,8 @@ impl Memory {
         }
     }
 
-    /// The journal size at which a snapshot must start, so that a restart fits into memory.
+    /// The size of the journal (the replicated log on disk) at which a snapshot must start. A
+    /// restart holds the journal in memory beside the state, so a larger one might not fit.
     pub(crate) fn journal_bytes(&self) -> Option<u64> {
         self.pressure().journal_bytes()
     }
@@ -188,8 +194,10 @@ impl Memory {
         self.pressure().headroom()
     }
 
-    /// Whether this many more bytes fit into the reserve, the memory up to 88% of the limit. Work
-    /// that continues on a full server, such as loading an archived room, checks this first.
+    /// Whether this many more bytes would keep the memory use below 88% of the limit.
+    ///
+    /// A server refuses new data at 80%. The memory between the two levels is the *reserve* for
+    /// work that must continue, such as loading an archived room. Such work calls this first.
     pub(crate) fn has_reserve(&self, bytes: usize) -> bool {
         self.pressure().has_reserve(bytes as u64)
     }
@@ -200,7 +208,8 @@ impl Memory {
         self.pressure().reserve()
     }
 
-    /// The bytes that work may still take without causing a warning or a refusal.
+    /// The bytes that can be allocated before the memory use reaches 70% of the limit, where the
+    /// server starts to warn. Allocating them causes no warning and no refused write.
     pub(crate) fn spare(&self) -> u64 {
         self.pressure().spare()
     }

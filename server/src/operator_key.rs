@@ -42,8 +42,9 @@ enum Place {
     /// Without a locator, as in a sandbox that forbids Unix sockets, an operator must read the file
     /// by hand.
     DataDirectory(Option<Locator>),
-    /// A private temporary file, if there is no usable data directory. Its path is public, because
-    /// it reveals no directory of the server.
+    /// The key is in a temporary file that only the server's user can read, because there is no
+    /// usable data directory. HTTP responses may name this path, because it reveals none of the
+    /// server's own directories.
     Temporary(#[expect(dead_code, reason = "dropping it removes the file")] PrivateFile),
 }
 

@@ -132,7 +132,8 @@ impl Outbox {
         }
     }
 
-    /// Waits until this server's relay holds a term.
+    /// Waits until this server's relay, the task that delivers the outbox, has registered itself in
+    /// the database. Returns its term, the random number under which it has registered.
     async fn opened_term(&self) -> i64 {
         let mut term = self.term.subscribe();
         *term.wait_for(|term| *term != 0).await.expect("the outbox keeps the sender")

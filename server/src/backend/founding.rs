@@ -1,5 +1,8 @@
-//! Refuses to start a server with `backup_every_s` if the archive's backups hold more than its own
-//! data. A server that had lost its disk would otherwise start empty, and hide the loss (A19).
+//! Refuses to start a server that stores periodic backups (`backup_every_s`) if the backups in the
+//! archive have data that the server lacks.
+//!
+//! A server that had lost its disk would otherwise start empty, and hide the loss (rule A19 in
+//! `docs/internals/archive.md`).
 
 use std::time::Duration;
 
@@ -25,8 +28,9 @@ pub(super) fn is_guarded(config: &Config, stored: &Stored) -> bool {
         && stored.restored.is_none()
 }
 
-/// Waits until the archive can be listed, and fails if it has backups in a folder that the operator
-/// has not named in `ignore_backups`.
+/// Waits until the archive can be listed, and fails if it has backups. Backups do not count if the
+/// operator has named their folder (their subdirectory or key prefix in the archive) in the setting
+/// `ignore_backups`.
 pub(super) async fn check(config: &Config) -> Result<(), InvalidConfig> {
     let guard = Guard::open(config)?;
     guard.require_mount()?;
@@ -55,8 +59,9 @@ pub(super) async fn check_log(context: &Context, stored: &Stored) -> Result<(), 
             refusal
         })?;
     }
-    // Only a single server is checked for an outdated disk. A member of a larger cluster that is
-    // behind a backup may just be lagging.
+    // Check whether the data directory comes from an old disk image, which shows as a backup that
+    // is newer than this server's log. Only a cluster of one server is checked, because a member of
+    // a larger cluster may just be lagging behind the others.
     if is_single {
         check_image(context, cluster, stored).await?;
     }
@@ -84,15 +89,16 @@ pub(super) async fn check_blank(
             return Ok(None);
         }
         let seals = stored_backups::find(store).await?;
-        // A server that lags may not know yet which archive folder is its cluster's. So a backup
-        // with this cluster's id also counts as proof that the cluster uses this archive.
+        // A cluster stores its objects in its own folder (subdirectory) of the archive, but a
+        // server that lags may not know that folder's name yet. So a backup with this cluster's id
+        // also counts as proof that the cluster uses this archive.
         Ok(guard.first_of(cluster, &seals).await?.is_none().then_some(seals))
     });
 
-    // A cluster that is only used for presence never stores data, so the archive is searched for
-    // other clusters' backups at every start. Such a cluster must be able to restart while the
-    // storage is down. So if it has been in use, it waits only briefly for the search, and then
-    // starts without the result.
+    // A cluster that is only used for presence never stores data, so it looks empty at every start,
+    // and each time the archive is searched for other clusters' backups. Such a cluster must be
+    // able to restart while the archive is unreachable. So if its revision shows that it has been
+    // in use, it waits only briefly for the search, and then starts without the result.
     let others = if folder.is_some() && state.revision() > state.first_revision() {
         timeout(PATIENCE, others).await.unwrap_or_default()
     } else {

@@ -141,9 +141,10 @@ impl JoinedLog {
         }
         Box::pin(check_blank(config, &log, &base, &initial)).await?;
         known.retain(|known| known.directory == checkpoint.directory);
-        // Check the log store against only the last two checkpoints (records of how far a gateway
-        // saw the log). This gateway's own are at the end of the list. Each checkpoint adds
-        // conditions to etcd transactions, so using those of all peers could exceed etcd's limit.
+        // A checkpoint records how far a gateway has seen the log, and reveals it if the log store
+        // later loses those entries. Use only the last two checkpoints in `known`, where this
+        // gateway's own come last. Each one adds conditions to etcd transactions, so using those of
+        // all peers could exceed etcd's limit on the size of a transaction.
         for known in known.iter().rev().take(2) {
             log.adopt(&known.evidence);
             checkpoint.next_number = checkpoint.next_number.max(known.next_number);
@@ -472,8 +473,8 @@ impl PeerEndpoint for GatewayHandle {
 const LOG_POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// Capacity of the request channel to the log store. Most kinds of request have only one in flight.
 const REQUESTS: usize = 64;
-/// A starting gateway that is more than this many log entries behind prefers a snapshot to
-/// replaying them. That is a few seconds of writes under heavy load.
+/// A starting gateway that is more than this many log entries behind prefers loading a snapshot to
+/// replaying the entries. Under heavy load, a cluster writes this many in a few seconds.
 const MAX_REPLAYED_ENTRIES: u64 = 1_000;
 /// Capacity of the event channel from the log store to the node. An event holds up to 1 MiB.
 const EVENTS: usize = 16;

@@ -31,19 +31,21 @@ const PEER_URL: &str = "ws://told.example:7101/peer";
 /// A stand-in for a cluster, with only what the service needs.
 pub(crate) struct InMemory {
     calls: Calls,
-    /// The channel that replaces `calls` once the test has called [`InMemory::lead`].
+    /// The channel for writes that belong to no session, with its receiving end. It is used instead
+    /// of `calls` once the test has called [`InMemory::lead`], which applies those writes.
     served: OnceLock<(Calls, Mutex<CallPort>)>,
     date_ms: AtomicU64,
     pub(crate) relay: OnceLock<Arc<Relay>>,
     directory: Mutex<(Directory, Arc<State>)>,
     history: Mutex<History<Announcement>>,
     pub(crate) is_readable: AtomicBool,
-    /// Set for a follower that holds a lease, but whose reads wait for a commit.
+    /// Set by a test to imitate a follower that holds a read lease, but whose reads must wait until
+    /// a log entry is committed.
     pub(crate) awaits_commit: AtomicBool,
     clients: Mutex<HashMap<LinkId, (ClientId, Principal)>>,
     log_bytes: AtomicUsize,
-    /// For each call that [`InMemory::lead`] has applied, the identity under which it would wait
-    /// for admission during an overload.
+    /// One entry for each write without a session that [`InMemory::lead`] has applied: the identity
+    /// under which that write would take turns with other users' writes during an overload.
     pub(crate) shares: Mutex<Vec<Share>>,
 }
 

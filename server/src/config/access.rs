@@ -74,8 +74,8 @@ impl Access {
         }
     }
 
-    /// Whether admission control is on, so that writes queue before the log during an overload
-    /// (decision 0063).
+    /// Whether admission control is on. During an overload, writes then wait in a queue before they
+    /// are appended to the replicated log (design decision 0063).
     pub(crate) const fn controls_admission(&self) -> bool {
         self.source.admission_control
     }
@@ -108,16 +108,16 @@ impl Access {
         (!auth.has_same_tokens(before)).then(|| Self { auth: Some(auth), ..self.clone() })
     }
 
-    /// Reads the authentication and TLS files. With `previous`, the `[auth]` table is not read
-    /// again, but only the key files that it names.
+    /// Reads the authentication and TLS files. If `previous` authentication settings are given,
+    /// their `[auth]` table is kept, and only the key files that it names are read again.
     fn read(
         source: Source,
         previous: Option<&Auth>,
         pusher: Apps,
         rooms: ConfiguredRules,
     ) -> Result<Self, Vec<StartError>> {
-        // Record the file stamps before reading, so that a concurrent change triggers another
-        // reload.
+        // Record each file's stamp, by which changes are detected, before reading the file. A
+        // change during the read then triggers another reload.
         let certificate = source.tls.iter().flat_map(|(cert, key)| [cert, key]);
         let mut files: Vec<_> = certificate.map(|file| (file.clone(), file_stamp(file))).collect();
         let read_auth =
@@ -133,7 +133,8 @@ impl Access {
                 return Err(of_auth.chain(of_tls).collect());
             }
         };
-        // A server that only serves Pusher apps accepts no token.
+        // A server with Pusher apps and no `[auth]` table still requires a token from Rollcall
+        // clients. Give it empty authentication settings, which accept no token.
         let auth = auth.or_else(|| source.requires_token.then(Auth::default));
         files.extend(auth.iter().flat_map(|auth| auth.files.clone()));
         let tls_expires_at = tls.as_ref().and_then(|it| it.expires_at);

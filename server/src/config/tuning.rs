@@ -224,8 +224,9 @@ pub struct Tuning {
     pub(crate) message_bytes: usize,
     /// Limit the message history of each room and each subject, in bytes. The leader's value
     /// applies [default: 1MiB]
-    // This setting and the next are optional, so that a default can be told from an explicit value.
-    // Only an explicit value may lower the retention of archived rooms.
+    // `room_message_bytes` and `message_age_s` are `Option`s, so that a default can be
+    // distinguished from a value that the operator has set. Only a value that the operator has set
+    // may shorten the message history of archived rooms.
     #[arg(long, value_name = "BYTES", value_parser = size(0..=MAX_BUDGET_BYTES))]
     pub(crate) room_message_bytes: Option<usize>,
     /// Retain message history for this many seconds [default: 1d]
@@ -303,8 +304,8 @@ fn postgres_url(text: &str) -> Result<Address, String> {
     }
 }
 
-/// Seconds, or `None` for `off`. Without the alias, clap would take `None` to mean that the flag is
-/// absent.
+/// An interval in seconds, or `None` for `off`. If a field's type were spelled `Option<u64>`
+/// instead of this alias, clap would take `None` to mean that the flag is absent.
 type Interval = Option<u64>;
 
 impl Tuning {

@@ -13,8 +13,8 @@ pub(crate) struct ConfigWatch(Mutex<State>);
 
 struct State {
     loaded: Loaded,
-    /// Counts the reloads, so that the result of a comparison can be discarded if a reload has
-    /// happened during it.
+    /// The number of configuration reloads so far. A comparison of the loaded files with those on
+    /// disk is discarded if this number has changed while it ran.
     reloads: u64,
     difference: Option<String>,
 }
@@ -26,7 +26,8 @@ pub(crate) struct Loaded(Vec<Arc<Version>>);
 struct Version {
     file: PathBuf,
     stamp: Option<FileStamp>,
-    /// The file's settings without `[auth.tokens]`, whose changes apply without a reload.
+    /// The settings in this configuration file, except for the table `[auth.tokens]`. That table is
+    /// left out because changes to it apply without a reload.
     settings: Table,
 }
 
@@ -85,8 +86,9 @@ impl Loaded {
         loaded
     }
 
-    /// Records a file's current version. Environment variables and pipes are skipped, because they
-    /// never change.
+    /// Records the current version of a configuration file. A path that is not a regular file, such
+    /// as a pipe or a reference to an environment variable, is skipped, because its content never
+    /// changes.
     fn add(&mut self, file: &Path) {
         if file.is_file() && self.0.iter().all(|version| version.file != file) {
             let stamp = file_stamp(file);

@@ -13,8 +13,9 @@ use rollcall_storage::backup::Reader;
 use super::encoder::Encoder;
 use super::record::Line;
 
-/// Passes the export of a backup to `write` in chunks, with progress lines. The totals follow only
-/// after the whole backup has been verified. Errors call the backup `name`.
+/// Converts a backup to export lines, including progress lines, and passes them to `write` in
+/// chunks. The last line, with the totals, is written only after the whole backup has been
+/// verified. `name` identifies the backup in error messages.
 ///
 /// # Errors
 /// The backup is unreadable, is damaged or lacks a selected object, or `write` has failed.

@@ -1,7 +1,8 @@
 //! The lines of an export, as `docs/operations/export-and-erase.md` describes them.
 //!
-//! Messages and entries have the fields of the protocol, which are never removed. A new field or
-//! type keeps the version, so readers ignore unknown fields.
+//! The lines for messages and state entries have the same fields as in the client protocol, which
+//! never removes a field. Adding a field or a type of line does not raise the export's version, so
+//! readers must ignore unknown fields.
 
 use std::fmt;
 
@@ -26,13 +27,14 @@ pub enum Line {
     Reaction(ReactionLine),
     /// A state entry.
     State(StateLine),
-    /// A heartbeat, which an HTTP response has only on request.
+    /// A line that shows how far the export has got, and serves as a heartbeat. An export over HTTP
+    /// has such lines only if the request asks for them.
     Progress(Progress),
     /// Something to check before the export is passed on.
     Warning {
         /// What to check.
         message: String,
-        /// The export's revision, which every line before the last has.
+        /// The revision of the exported state. Every line of an export except the last has it.
         revision: Option<Revision>,
     },
     /// The last line of a failed export, with the cause.
@@ -51,13 +53,14 @@ pub struct Header {
     pub version: u32,
     /// The revision of the exported state.
     pub revision: Revision,
-    /// The filter's room.
+    /// The room to which the export was restricted, if any.
     pub room: Option<RoomName>,
-    /// The filter's prefix.
+    /// The prefix to which the export was restricted, if any.
     pub prefix: Option<Prefix>,
-    /// The filter's user.
+    /// The user to whose data the export was restricted, if any.
     pub user: Option<Subject>,
-    /// The filter's time, in Unix milliseconds.
+    /// If the export was restricted to messages sent since some time, that time in Unix
+    /// milliseconds.
     pub sent_since_ms: Option<u64>,
 }
 
@@ -292,8 +295,9 @@ impl MessageLine {
         self.is_locked.then_some(true).put(object, "locked");
     }
 
-    /// `type` and `room` repeat what the message implies. If an edit made them disagree, an import
-    /// would store the message where its author did not expect it.
+    /// Parses a message line, and checks that its fields `type` and `room` agree with the message's
+    /// other fields, from which both can be derived. If someone had edited the line so that they
+    /// disagree, an import would store the message where that person did not expect it.
     fn from_members(object: &Object<'_>, kind: &str) -> Result<Self, Fault> {
         let mut message = Message::from_members(object)?;
         message.data = checked(message.data, "data")?;
@@ -351,7 +355,8 @@ pub(super) fn room_of(message: &Message) -> Option<&str> {
     message.user.is_none().then_some(room)
 }
 
-/// The size limit depends on the room's rule, so it is left to the import.
+/// Validates `data`, except for its size. The size limit depends on the rule of the destination
+/// room, so the import checks it.
 fn checked(data: Data, field: &str) -> Result<Data, Fault> {
     data.checked_within(usize::MAX).map_err(|error| Fault::new(&error.to_string()).within(field))
 }

@@ -1,5 +1,6 @@
-//! Compares the configured memory budgets with the limit, and finds values that fit. The budgets
-//! are the rows of docs/internals/memory.md that a setting in bytes bounds.
+//! Compares the settings that allow the server to fill memory (budgets) with the memory limit, and
+//! suggests values that fit. The budgets are those uses of memory in `docs/internals/memory.md`
+//! that a setting in bytes limits.
 
 use rollcall_io::units::Unit;
 use rollcall_replica::Rules;

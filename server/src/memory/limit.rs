@@ -35,8 +35,9 @@ impl Limit {
         // Leave some memory for the operating system. That part grows with the machine's memory,
         // because the kernel's own tables do.
         let system = (SYSTEM_BYTES + total / 32).min(total / 2);
-        // Machines of one type report slightly different totals. Rounding gives them equal limits,
-        // so that their servers take snapshots at the same log indexes (R11).
+        // Machines of one type report slightly different memory sizes. Rounding gives them equal
+        // limits. The limit determines how often a server takes snapshots, so their servers then
+        // take snapshots at the same log indexes (rule R11 in `docs/internals/replication.md`).
         Self::Machine((total - system) / MACHINE_STEP_BYTES * MACHINE_STEP_BYTES)
     }
 }

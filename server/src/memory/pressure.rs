@@ -43,24 +43,29 @@ pub(super) struct Pressure {
     may_refuse: bool,
     latest: Option<Sample>,
     level: Level,
-    /// Whether the memory use has reached `RESERVE_PERCENT` of the limit, or the resident size
-    /// `MAX_PERCENT`. Unlike [`Self::has_reserve`], the first test has hysteresis: it holds until
-    /// the use is [`HYSTERESIS_PERCENT`] below its threshold.
+    /// Whether the memory use has reached `RESERVE_PERCENT` of the limit, or the resident size has
+    /// reached `MAX_PERCENT`.
+    ///
+    /// Unlike in [`Self::has_reserve`], the test of the memory use has hysteresis: once true, it
+    /// stays true until the use is [`HYSTERESIS_PERCENT`] below `RESERVE_PERCENT`.
     pub(super) lacks_reserve: bool,
-    /// The size of the state and messages when the memory became full. After a deletion, writes may
-    /// grow back to this size even though the memory is still full. They must, because the history
-    /// and snapshots hold deleted data until later writes displace it.
+    /// The total size of room state and messages at the moment when the memory became full.
+    ///
+    /// After a deletion, writes may grow the data back to this size although the memory is still
+    /// full. That must be allowed, because a deletion frees no memory at first: the change history
+    /// and snapshots hold the deleted data until later writes displace it.
     ceiling: Option<usize>,
     /// The largest size of the state and messages that has fitted below [`FULL_PERCENT`] of the
     /// current limit.
     ///
-    /// While the memory is full but the reserve is not used up, writes may grow back to this size,
-    /// even if `ceiling` is lower. After a deletion, the memory can leave the level `Full` and
-    /// return to it before the deleted data is freed. `ceiling` is then set again from the reduced
-    /// size, which is too low.
+    /// While the memory use is between `FULL_PERCENT` and `RESERVE_PERCENT`, writes may grow the
+    /// data back to this size, even if `ceiling` is lower. `ceiling` alone can be too low: after a
+    /// deletion, the memory use can drop below `FULL_PERCENT` and rise again before the deleted
+    /// data is freed. `ceiling` is then set anew, to the smaller size after the deletion.
     fitted: usize,
-    /// The lowest value of [`Sample::unused`] since freed memory was last released. Any rise above
-    /// it is memory that a release could return.
+    /// The lowest amount of resident but unallocated memory ([`Sample::unused`]) since the
+    /// allocator last returned freed memory to the kernel. If the amount has risen above this
+    /// value, the allocator could return the difference.
     least_unused: i64,
 }
 
@@ -147,8 +152,9 @@ impl Pressure {
         let Some(sample) = self.latest.filter(|_| self.level == Level::Full) else { return 0 };
         let ceiling = *self.ceiling.get_or_insert(stored);
 
-        // Ask the archiver to move out enough data to make up for fragmentation too. Fragmentation
-        // could otherwise use up the memory that is reserved for loading archived rooms.
+        // Add the resident memory above `RESERVE_PERCENT`, which counts as fragmentation, to the
+        // amount of data that is moved to the archive. Fragmentation could otherwise use up the
+        // memory that is reserved for loading archived rooms.
         let fragmented = sample.resident.saturating_sub(sample.percent(RESERVE_PERCENT));
         let surplus = (stored + fragmented as usize).saturating_sub(ceiling);
 
@@ -171,7 +177,8 @@ impl Pressure {
         self.least_unused = sample.unused();
     }
 
-    /// The time until the next sample. Even the fastest growth cannot fill the memory sooner.
+    /// The time until the next memory sample. It is the time that the fastest expected growth would
+    /// need to reach `FULL_PERCENT` of the limit, but at least `MIN_PAUSE`.
     pub(super) fn pause(&self) -> Duration {
         let Some(sample) = self.guarded() else { return Duration::MAX };
         let free = sample.percent(FULL_PERCENT).saturating_sub(sample.resident);
@@ -232,9 +239,11 @@ impl Pressure {
         self.latest.filter(|sample| self.guards(*sample))
     }
 
-    /// Whether the guard may refuse anything. It must be enabled, and know the live allocations. It
-    /// also needs a hard limit: with swap, a machine's size does not tell when the kernel kills
-    /// this process.
+    /// Whether the memory guard, which refuses writes when memory is full, is active.
+    ///
+    /// It must be enabled (`memory_guard`), and the program must report its live allocations. The
+    /// guard also needs a hard memory limit. On a machine with swap, the size of the memory does
+    /// not show when the kernel would kill this process.
     const fn guards(&self, sample: Sample) -> bool {
         self.may_refuse && sample.live.is_some() && !matches!(sample.limit, Limit::Swapping(_))
     }

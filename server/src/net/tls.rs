@@ -35,8 +35,9 @@ impl std::error::Error for TlsError {}
 /// Replaces `ring` as the cryptography of client connections, for certificates that are loaded
 /// afterwards. Only the first call has an effect.
 ///
-/// This crate cannot enable a second provider itself: rustls would then have no default, and
-/// `ClientConfig::builder` would panic in programs that embed the server (decision 0066).
+/// The program must pass the provider in. If this crate enabled a second provider's Cargo feature,
+/// rustls would no longer choose a default provider, and `ClientConfig::builder` would panic in
+/// programs that embed the server (design decision 0066).
 pub fn declare_tls_provider(provider: CryptoProvider) {
     PROVIDER.get_or_init(|| Arc::new(provider));
 }

@@ -48,7 +48,8 @@ impl Locator {
         let listener = UnixListener::from_std(self.socket.try_clone()?.into())?;
         loop {
             let (mut stream, _) = listener.accept().await?;
-            // A path fits into a new socket's buffer, so no caller can block this.
+            // The path fits into a new socket's buffer, so this write completes even if the
+            // connected process never reads.
             stream.write_all(file.as_os_str().as_bytes()).await.ok();
         }
     }

@@ -1,5 +1,6 @@
-//! The cursor: a state entry that says how much of the database's current batch the cluster has
-//! applied. Every commit of the relay is conditional on the cursor's last revision.
+//! The cursor: an entry of room state that records how much of the outbox database's current batch
+//! of calls the cluster has applied. Each commit of the relay, the task that delivers those calls,
+//! applies only if the cursor still has the revision that the relay last saw.
 //!
 //! The relay must await a commit that replaces the cursor, because the next commit needs the new
 //! revision. To have several commits in flight (a *pipeline*), it instead lets each append its
@@ -49,8 +50,9 @@ impl Cursor {
         (cursor.and_then(|it| Self::decode(it.value.as_str(), trail)), revisions)
     }
 
-    /// Whether delivery can continue from this cursor when the database is at `batch`. The cursor
-    /// must be in that batch or the previous one. Otherwise one side has lost data.
+    /// Whether delivery can continue from this cursor when the outbox database is at batch number
+    /// `batch` of the sequence `series`. The cursor must be in that batch or the previous one.
+    /// Otherwise the cluster or the database has lost data.
     pub(crate) fn continues(self, series: i64, batch: i64) -> bool {
         self.series == series && (batch - 1..=batch).contains(&self.batch)
     }
@@ -114,7 +116,8 @@ pub(crate) fn is_reserved(name: &str) -> bool {
 
 const CURSOR: &str = "cursor";
 const TRAIL: &str = "trail";
-/// The relay reserves this prefix in the log, which hides the cursor from webhooks and listings.
+/// The prefix of the room that holds the outbox's cursor. The relay marks it as reserved in the
+/// replicated state, which hides the cursor from webhooks and listings.
 pub(crate) const PREFIX: &str = "$outbox/";
 
 #[cfg(test)]

@@ -118,7 +118,8 @@ pub(super) struct Swept {
     pub(super) count: u64,
 }
 
-/// A summary of the refused messages, or of the missing keys.
+/// A summary for the outbox's status, either of the messages that the cluster has refused, or of
+/// the *missing* keys: those whose current value the cluster has refused.
 #[derive(Clone, Default, Deserialize)]
 #[serde(default)]
 pub(super) struct Tally {
@@ -358,12 +359,12 @@ pub(super) fn literal(text: &str) -> String {
 
 /// The version of the schema that the files in `sql/` create.
 const VERSION: u32 = 2;
-/// How often one poll sleeps for 10 ms before it returns without work. The sleeps add 5 ms to the
-/// median delay of a call.
+/// How many times one poll of the database sleeps for 10 ms before it returns without work. The
+/// sleeps add 5 ms to the median time from an application's SQL call to its delivery.
 const POLL_PAUSES: u32 = 200;
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// The timeout of requests after a restore, which may have to move a whole backlog of messages to
-/// the table `refused`.
+/// The timeout of the requests that follow a restore of the database. It is long, because they may
+/// have to move a whole backlog of messages to the table `refused`.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Overrides the defaults of the database and the role, for one transaction:

@@ -16,16 +16,17 @@ use rollcall_shared::wire::Error;
 pub(crate) trait Host {
     /// A running load of an archived room. Dropping it does not cancel the load.
     type Load;
-    /// An element of the history.
+    /// An event in the server's history of recent changes.
     type Change: HistoryItem;
 
-    /// A clone of the published state.
+    /// A clone of the cluster's replicated state, as this server has applied it so far.
     fn database(&self) -> Database;
 
-    /// A clone of the published state, and a view of the history of events up to that state.
+    /// A clone of the replicated state as this server has applied it so far, and a view of the
+    /// history of events up to that state.
     fn state(&self) -> (Database, HistoryView<Self::Change>);
 
-    /// Whether this server has a quorum, so that its published state is recent.
+    /// Whether this server has a quorum, so that its copy of the replicated state is recent.
     fn is_up_to_date(&self) -> bool;
 
     fn session_grace(&self) -> Duration;
@@ -74,10 +75,11 @@ pub(crate) trait Host {
     /// Checks a commit against the room rules, except for their limit `data_bytes`.
     fn admit(&self, commit: Commit) -> Result<Commit, Error>;
 
-    /// Whether the memory guard refuses a commit now.
+    /// Whether this server would refuse the commit now, because its memory is nearly full.
     fn lacks_memory(&self, commit: &Commit) -> bool;
 
-    /// Whether the memory guard would refuse this many more bytes now.
+    /// Whether this server would refuse this many more bytes of data now, because its memory is
+    /// nearly full.
     fn lacks_memory_for(&self, bytes: usize) -> bool;
 
     /// Waits until a call that the archive has blocked is worth submitting again, for example

@@ -1,8 +1,11 @@
-//! Adds marks to the keys that the outbox set while the log's format could not store marks.
+//! Adds marks to the keys that the outbox set while the replicated log's format was too old to
+//! store marks.
 //!
-//! A *mark* records that the outbox wrote a key. After a restore of the database, the sweep that
-//! removes lost data finds only marked keys. A key gets a mark if its value equals the one in the
-//! database's table `state`. No key is created, because an absent one may have been erased.
+//! A *mark* records in the cluster that the outbox wrote a key. After the outbox's database is
+//! restored from a backup, the relay deletes from the cluster the keys that the database no longer
+//! has, but it finds only marked keys. A key gets a mark if its value in the cluster equals the one
+//! in the database's table `state`. Marking creates no key, because a key that the cluster lacks
+//! may have been erased.
 //!
 //! Marking runs while batches are delivered. It skips a key whose new value is still waiting in the
 //! database, because delivering that value marks the key.

@@ -31,8 +31,9 @@ pub(crate) struct Call {
     /// The event name of a message, or the key of a `set` or `delete`.
     pub(crate) name: Option<String>,
     pub(crate) data: Data,
-    /// Whether the transaction may be spread over several commits. The calls in this batch may be
-    /// only a part of it, so their size does not show that.
+    /// Whether the call's SQL transaction may be spread over several Rollcall commits. This cannot
+    /// be derived from the size of the transaction's calls in this batch, because the batch may
+    /// have only some of them.
     pub(crate) is_split: bool,
     /// The time since the call was first parked, which means set aside in the database because it
     /// could not be applied. `None` if it was never parked.
@@ -238,8 +239,9 @@ impl Size {
     }
 }
 
-/// The most messages in one commit. That is more than a client may send, because each commit waits
-/// for a disk write. The log entry of a Pusher trigger can already have as many.
+/// The most messages in one of the outbox's commits. The limit is higher than for a client's
+/// commit, because each commit waits for a disk write, so larger commits deliver faster. A request
+/// to the Pusher API can already put this many messages into one log entry.
 const MAX_MESSAGES: usize = 250;
 /// The bytes that a call takes in a commit besides its names and data.
 const ENVELOPE_BYTES: usize = 32;

@@ -75,13 +75,16 @@ struct Amendment {
     verdicts: Vec<Verdict>,
 }
 
-/// Which of a batch's remaining calls may wait for the archive, and so delay all later ones.
+/// Which of a batch's remaining calls may wait while their room is loaded from the archive. A call
+/// that waits delays all later calls, and one that may not wait is set aside for a retry.
 #[derive(Clone, Copy)]
 enum Patience {
     Full,
-    /// The archived rooms of one commit exceed half of their memory budget, so each load would wait
-    /// for an eviction. Calls for archived rooms are therefore set aside for later. Only those of a
-    /// transaction with several rooms still wait, because setting one room's calls aside would
+    /// Used when the archived rooms that one commit needs exceed half of their memory budget, so
+    /// that loading each room would have to wait for the eviction of another.
+    ///
+    /// Calls for archived rooms are then set aside for a later retry. A call still waits for its
+    /// room if its transaction has several rooms, because setting one room's calls aside would
     /// divide that transaction.
     ForAtomicity,
     None,
@@ -162,9 +165,10 @@ impl<'a, H: Host> Relay<'a, H> {
     /// Takes over delivery from any earlier relay, whose requests the database and the cluster then
     /// reject, and finds where delivery continues.
     ///
-    /// If the database has lost data, this removes that data from the cluster too (a *sweep*), or
-    /// fails if an operator must confirm that first. If either side has lost data, it makes the
-    /// database send every key again (a *refill*).
+    /// If the database was restored to an earlier time, this deletes from the cluster the keys and
+    /// messages that the database no longer has (a *sweep*), or fails if an operator must confirm
+    /// that first. If the cluster or the database has lost data, this makes the database send every
+    /// key again (a *refill*).
     async fn open(&mut self) -> Result<(), String> {
         let cluster = self.host.cluster_id();
         if cluster.is_empty() {
@@ -241,16 +245,18 @@ impl<'a, H: Host> Relay<'a, H> {
         let address = self.outbox.primary.address();
         let cluster = Cluster { id, address: &address, record: database.outbox() };
 
-        // Some of the reasons to wait for an operator apply only if the cluster has data from the
-        // outbox, which could be removed. A configured presence table counts as such data.
-        // Otherwise the relay's rows would collide with those that a running restore of the
-        // database is about to load.
+        // Some of the reasons to wait for an operator apply only if the cluster has keys or
+        // messages from the outbox, which the relay might wrongly delete. They also apply if a
+        // presence table is configured. The database may still be in the middle of a restore, and
+        // presence rows that the relay wrote now would collide with those that the restore is about
+        // to load.
         let has_marks = || !self.outbox.presence.is_empty() || database.has_marks();
         match restore::decide(&cluster, opened, has_marks) {
             Start::Deliver => Ok(None),
             Start::Sweep { cut_off_us } => {
-                // Store the database's address in the cluster before removing any data. If the
-                // removal is interrupted, the next relay finds a known address, and continues
+                // The relay is about to delete from the cluster what the restored database no
+                // longer has. Store the database's address in the cluster first. If the deletion is
+                // interrupted, the next relay finds that the stored address matches, and continues
                 // without another confirmation from the operator.
                 self.host.apply_step(OutboxStep::Locate { address, batch_us: 0 }).await?;
                 Ok(Some(cut_off_us))
@@ -268,12 +274,14 @@ impl<'a, H: Host> Relay<'a, H> {
     }
 
     async fn sweep(&mut self, cluster: &str, cut_off_us: u64) -> Result<(), String> {
-        // The search for data that the database has lost scans this server's state. That state must
-        // be recent enough to include the last commit of the previous relay.
+        // The next steps scan this server's copy of the replicated state for keys and messages that
+        // the restored database no longer has. Fail unless that copy is recent enough to include
+        // the last commit of the previous relay.
         self.current_database()?;
 
-        // Apply the waiting token revocations first, because removing the data that the database
-        // has lost can take long. That order is safe, because the removal undoes no revocation.
+        // Apply the waiting token revocations first. The next step deletes from the cluster the
+        // keys and messages that the restored database no longer has, which can take long. This
+        // order is safe, because that deletion undoes no revocation.
         self.revoke().await?;
         self.tables.begin_sweep(self.claim, cluster).await?;
         self.outbox.monitor.record_relay(None);
@@ -311,7 +319,8 @@ impl<'a, H: Host> Relay<'a, H> {
         Ok(())
     }
 
-    /// The published state, or an error if it does not include this relay's last commit yet.
+    /// This server's copy of the replicated state, or an error if that copy does not include this
+    /// relay's last commit yet.
     fn current_database(&self) -> Result<Database, String> {
         let database = self.host.database();
         if database.revision() < self.writer.revisions.cursor.max(self.writer.revisions.trail) {
@@ -337,8 +346,8 @@ impl<'a, H: Host> Relay<'a, H> {
             self.writer.is_patient = true;
         }
 
-        // A commit can fail although no single call is at fault. Commits are then halved until they
-        // succeed.
+        // A commit of several transactions can fail although no single call is at fault. The number
+        // of transactions per commit, `max_units`, is then halved until a commit succeeds.
         let mut max_units = usize::MAX;
         let mut has_failed_alone = false;
         while !rest.is_empty() {
@@ -365,8 +374,9 @@ impl<'a, H: Host> Relay<'a, H> {
                 return Ok(Some(amendment));
             }
 
-            // A transaction is tried alone twice before it is split, because the cause of the first
-            // failure may have passed.
+            // If a transaction fails in a commit of its own, it is tried once more, because the
+            // cause of the failure may have passed. Only after the second failure are its calls
+            // split over several commits.
             if count > 1 {
                 max_units = count / 2;
             } else if !has_failed_alone {

@@ -1,5 +1,6 @@
-//! Decides whether a starting relay delivers at once, waits for an operator, or first *sweeps*:
-//! removes the cluster's data that a restored database has lost. It does no I/O.
+//! Decides whether a starting relay delivers at once, waits for an operator, or first *sweeps*. A
+//! sweep deletes from the cluster the keys and messages that the outbox's database no longer has,
+//! because it was restored from a backup. This module does no I/O.
 //!
 //! For example, the cluster has applied a batch that was taken at 12:05, and the database's last
 //! batch is from 12:00. If the database has the address that the cluster has stored, it was
@@ -30,9 +31,11 @@ pub(super) struct Cluster<'a> {
     pub(super) record: &'a OutboxRecord,
 }
 
-/// Decides whether a starting relay delivers, waits for an operator, or first removes the data that
-/// a restored database has lost. `has_marks` returns whether the cluster holds data from the
-/// outbox. It can be slow, so it is called only if the relay would otherwise wait.
+/// Decides whether a starting relay delivers, waits for an operator, or first deletes from the
+/// cluster the keys and messages that a restored database no longer has.
+///
+/// `has_marks` returns whether the cluster holds data from the outbox. That check can be slow, so
+/// it is made only if the relay would otherwise wait.
 pub(super) fn decide(
     cluster: &Cluster<'_>,
     opened: &Opened,
@@ -51,11 +54,12 @@ pub(super) fn decide(
         return Start::Deliver;
     };
 
-    // An operator confirms the removal of lost data with `rollcall outbox hand-over`. That command
-    // also sets the stored term (the current relay's id) to 0 until the next relay starts, so a
-    // term of 0 shows that the confirmation is fresh. A dump that was taken during a removal
-    // contains an old confirmation. It must not allow another removal when the dump is restored at
-    // another address.
+    // With `rollcall outbox hand-over`, an operator confirms that the relay may delete from the
+    // cluster what the database no longer has. That command also sets the database's term (the
+    // current relay's id) to 0 until the next relay starts, so a term of 0 shows that the
+    // confirmation is fresh. Freshness matters, because a dump that was taken during such a
+    // deletion contains the old confirmation. Restoring that dump at another address must not allow
+    // another deletion.
     let is_just_confirmed = is_confirmed && opened.previous_term == 0;
     if stored != cluster.address && !is_just_confirmed {
         let current = cluster.address;

@@ -1,11 +1,12 @@
 //! The node: the task that owns the [`Replica`], feeds it input from shards and peers, and routes
 //! its output.
 //!
-//! It makes no protocol decisions. Each round of its event loop feeds input to the replica, stores
-//! records, publishes the state, sends output and sets the timer. Input that arrives meanwhile
-//! waits for the next round. Each shard and peer connection gets one message per round. Peer input
-//! and timeouts come first and client input is taken in bounded portions, so client load does not
-//! delay heartbeats or acknowledgements.
+//! The node makes no protocol decisions. Each round of its event loop feeds input to the replica,
+//! stores the replica's records, makes the new state readable for the shards (the threads that
+//! serve clients), sends output and sets the timer. Input that arrives meanwhile waits for the next
+//! round. Each shard and peer connection gets one message per round. Peer input and timeouts come
+//! first and client input is taken in bounded portions, so client load does not delay heartbeats or
+//! acknowledgements.
 
 mod round;
 mod stalls;
@@ -159,8 +160,8 @@ impl Node {
         }
     }
 
-    /// Tells the replica the wall-clock time and the free memory. That happens at most once per
-    /// millisecond, because each new time makes the replica compare all servers' clocks.
+    /// Passes the wall-clock time and the free memory to the replica. It does so at most once per
+    /// millisecond, because each new wall-clock time makes the replica compare all servers' clocks.
     fn refresh_date(&mut self) {
         let wall_ms = clock::unix_millis();
         if std::mem::replace(&mut self.wall_ms, wall_ms) != wall_ms {
@@ -249,7 +250,9 @@ impl Node {
                 }
             }
             if self.stopped.is_none() {
-                // The stop has been reported, so this server takes no further part in the cluster.
+                // `stopped` is `None` once the node has reported that the replica has stopped. This
+                // server then takes no further part in the cluster, so it accepts no more peer
+                // input.
                 inbox.peers.close();
             }
         }
@@ -275,9 +278,9 @@ impl Node {
             ..
         } = self;
         let behind = shards.is_behind();
-        // While a shard's queue is full, the node takes no writes from the admission gate, where
-        // they wait during an overload. So ignore the gate's deadline, which would otherwise wake
-        // this loop again and again.
+        // During an overload, writes wait in an admission queue, `gate`. While the queue to a shard
+        // (a thread that serves clients) is full, the node takes no writes from `gate`. So ignore
+        // `gate`'s deadline, which would stay overdue and wake this loop again and again.
         let gate_deadline = if behind { None } else { intake.gate.poll_timeout() };
         let deadlines = [replica.poll_timeout(), gate_deadline];
         // Even an idle replica needs the wall clock once per `READ_INTERVAL`.
@@ -313,11 +316,16 @@ impl Node {
 
     /// Feeds peer events to the replica.
     ///
-    /// The clock is read after the events were received, as for client input. The process can be
-    /// paused at any point, and an earlier timestamp would make input that arrived during the pause
-    /// look older than it is. A read could then be answered under an expired lease (R19: a read
-    /// obtains its read point after it arrives), and a heartbeat acknowledged for too short a time
-    /// (R16: an acknowledgement supports the leader's lease for `hold` from now).
+    /// The clock is read after the events were received, as it is for client input. The process can
+    /// be paused at any point, and an earlier timestamp would make input that arrived during the
+    /// pause look older than it is. That would break two rules of `docs/internals/replication.md`:
+    ///
+    /// A read could be answered under a lease that had expired before the read arrived, and so miss
+    /// newer writes (rule R19).
+    ///
+    /// A server that acknowledges a heartbeat promises to support the leader's lease for the
+    /// duration `hold` from now (rule R16). Counted from an earlier time, that promise would end
+    /// too soon.
     fn feed_peers(&mut self, events: Vec<FromPeer>) {
         let now = clock::now();
         for event in events {
@@ -437,9 +445,9 @@ impl Node {
         }
     }
 
-    /// Collects the replica's output, publishes the state, and only then sends anything. No lookup
-    /// on any shard is therefore older than what a client or peer has received (R19: no output may
-    /// leave while an older state is still readable).
+    /// Collects the replica's output, makes the new state readable for lookups, and only then sends
+    /// the output. A lookup therefore never returns older data than a client or peer has already
+    /// received (rule R19 in `docs/internals/replication.md`).
     fn finish_round(&mut self, inputs: usize) {
         let mut round = Round::new(self.shards.new_round());
         loop {
@@ -453,8 +461,9 @@ impl Node {
                 }
             }
 
-            // Stop here if the replica has a backlog to apply, because polling it again would add
-            // another portion of changes to this round.
+            // Stop here if the replica has a backlog of log entries to apply. It applies one
+            // portion each time it is polled, so polling it again would put a second portion's
+            // changes into this iteration of the event loop.
             if self.storage_failed || self.replica.is_behind() {
                 break;
             }

@@ -131,8 +131,9 @@ struct Peers {
     to_node: mpsc::Sender<FromPeer>,
     /// The servers for which a dialing task runs.
     dialled: RefCell<BTreeSet<NodeId>>,
-    /// The peers that have connected to this process. This server need not dial such a peer if the
-    /// peer has the higher id.
+    /// The peers that have dialled this server since its process started. Normally the server with
+    /// the higher id dials. After a start, this server also dials the higher ids, which may not
+    /// know its new address, until they are in this set.
     dialers: RefCell<BTreeSet<NodeId>>,
     /// The newest connection to each peer.
     table: RefCell<BTreeMap<NodeId, Rc<Current>>>,
@@ -200,8 +201,10 @@ impl Peers {
     }
 
     /// The servers to dial, with each known address. Addresses from the replicated member list come
-    /// first, then those from `--member`. The `--member` addresses are needed for servers that have
-    /// moved, because updating the member list takes a quorum.
+    /// first, then those from the `--member` flags.
+    ///
+    /// The flags are needed when servers have moved. The member list then has their old addresses,
+    /// and cannot be updated until a quorum has connected.
     fn to_dial(&self) -> Vec<(NodeId, String)> {
         let (servers, policy) = (self.published.servers(), self.policy());
         let known = servers.listed().chain(&self.context().config.members);

@@ -1,5 +1,5 @@
-//! The state that a cluster server's node publishes to the shards: the applied state and the
-//! cluster's status.
+//! The data that the replica's task shares with the shards (the threads that serve clients): the
+//! replicated state as applied on this server, and the cluster's status.
 //!
 //! Readers never wait for a lock that can be held for long.
 
@@ -45,7 +45,8 @@ pub(crate) struct Published {
     /// This server's role, leader and epoch as of the replica's last event loop iteration.
     leadership: ArcSwap<Leadership>,
     commit: AtomicU64,
-    /// One more than the last epoch with a known leader. Used to count each election once.
+    /// One more than the latest epoch in which this server has known a leader. The election metric
+    /// counts only epochs from this number on, so that it counts each election once.
     next_counted_epoch: AtomicU64,
     /// The cluster's member list, which can change at run time.
     servers: ArcSwap<Servers>,
@@ -53,7 +54,8 @@ pub(crate) struct Published {
     pub(super) changed: Notify,
     /// Signals that clients must be sent the server list again.
     pub(super) server_list_changes: watch::Sender<()>,
-    /// Whether the error about an ignored restored backup has been logged.
+    /// Whether this server has logged the error that it ignores the backup restored into its data
+    /// directory, because the other servers already form a cluster.
     ignores_restored: AtomicBool,
     catching_up: Mutex<CatchingUp>,
 }
@@ -253,12 +255,14 @@ impl Published {
         if let Some(state) = changed {
             self.view.store(state);
         }
-        // The lease is stored after the state, so a reader that sees it also sees that state.
+        // Store the read lease's end after the state. A thread that sees the new lease then also
+        // sees the new state, and cannot answer a lookup from the previous one.
         let until = replica.readable_until(now).unwrap_or_default();
         self.readable_until.store(until.as_micros(), Ordering::Release);
 
-        // Publish no lease while the server replays a backlog, or while its log is still in an old
-        // format in which no request is served (R38a). The server would otherwise look ready for
+        // Report no read lease while the server applies a backlog of log entries. Also report none
+        // while the replicated log is still in a format that is too old to serve requests (rule
+        // R38a in `docs/internals/replication.md`). With a lease, the server would look ready for
         // clients.
         let is_ready = !replica.is_behind() && replica.database().is_served();
         let lease = if is_ready { replica.consensus().read_lease(now) } else { None };
@@ -461,8 +465,9 @@ impl Published {
                     self.context.throttled_log.warn("urls", &why);
                 }
 
-                // After a membership change, clients learn a new server's URL once that server has
-                // reported it.
+                // If a peer reports different client URLs, send the server list to clients again,
+                // but only in a cluster whose membership has changed at some time. That is how
+                // clients learn the URL of an added server.
                 let has_changed = member.reported().urls != urls && servers.members.number() > 0;
                 member.reported().urls = urls;
                 if has_changed {
@@ -538,8 +543,8 @@ impl Published {
         self.view.load_full()
     }
 
-    /// Whether this server holds a read lease, so that new lookups can be answered from the
-    /// published state.
+    /// Whether this server holds a read lease, so that it can answer new lookups from its own copy
+    /// of the replicated state.
     pub(crate) fn is_readable(&self) -> bool {
         clock::now().as_micros() < self.readable_until.load(Ordering::Acquire)
     }

@@ -39,8 +39,8 @@ use crate::runtime::timer::Timer;
 pub(super) struct Node {
     published: Arc<Published>,
     gateway: Gateway,
-    /// When this gateway started. Its state counts as current only if the log store has confirmed
-    /// that since then.
+    /// When this gateway started. Its copy of the replicated state counts as up to date only once
+    /// the log store has confirmed, after this time, that the copy is current.
     started: Instant,
     /// The copy of the replicated state that was last published to readers.
     state: Arc<State>,
@@ -258,7 +258,8 @@ impl Node {
     }
 
     /// Whether to read more of the log now. Reading pauses if memory is short while a snapshot is
-    /// being written, because the snapshot keeps every value that later entries replace in memory.
+    /// being written. The snapshot holds the old values until it is complete, so each entry that
+    /// replaces a value would take additional memory.
     fn has_capacity(&self) -> bool {
         let holds_copy = self.saving.0.is_some() || self.maintenance.0.is_some();
         let must_wait = holds_copy && !self.published.context.memory.has_reserve(0);
@@ -411,8 +412,8 @@ impl Node {
         }
     }
 
-    /// Records how far this gateway has applied the log, before any client sees that state, so that
-    /// a later rollback of the log store is detected.
+    /// Writes to the checkpoint file how far this gateway has applied the log, before any client
+    /// sees that state. If the log store later loses those entries, the file reveals the loss.
     fn checkpoint(&mut self, is_up_to_date: bool) {
         let (state, now) = (self.gateway.state(), clock::now());
         let progress = (state.position, state.directory.applied());
@@ -515,8 +516,9 @@ impl Node {
     fn install(&mut self, state: ReplicatedState) {
         let follow = StoreRequest::Follow { after: state.position.0 };
         if self.gateway.install(state) {
-            // Save the loaded snapshot locally at once. The log may no longer have the entries that
-            // it covers, so this state would be lost if the other gateways failed.
+            // Save the loaded snapshot to this gateway's disk at once. The log store may already
+            // have deleted the entries that the snapshot covers. The state would then exist only on
+            // the other gateways and in this one's memory, and could be lost if the others failed.
             self.saved_at = None;
             self.send_to_log(follow);
         }
@@ -527,8 +529,8 @@ impl Node {
         let state = self.gateway.state();
         let (applied, bytes_read) = (state.directory.applied().0, self.gateway.bytes_read());
         if self.folder.is_none() {
-            // Without a data directory the state only has to last as long as the process, so it
-            // counts as saved.
+            // A gateway without a data directory has nowhere to write a snapshot, and its state
+            // only has to last as long as the process. So report the current position as saved.
             let position = state.position;
             return self.feed(Input::Saved(position));
         }

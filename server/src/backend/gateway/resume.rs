@@ -1,8 +1,8 @@
 //! Resumes service after the log store has lost entries: starts a new cluster incarnation from what
 //! the store still has.
 //!
-//! Replacing the log's base record (its initial state) is the commit point. An attempt that is
-//! interrupted earlier can be repeated.
+//! The new incarnation takes effect in one step, when the log's base record (its initial state) is
+//! replaced in the store. An attempt that is interrupted before that step can be repeated.
 
 use std::io;
 use std::time::Duration;
@@ -63,8 +63,9 @@ pub async fn resume_store(
     records.put(&rollback::fence(&base), b"").await?;
     catch_up(&log, &mut state).await?;
 
-    // Revoke the tokens first, because that can raise the state's format version. The log's new
-    // base record (its initial state), which is built below, must have that version too.
+    // Record any revocation of tokens first, because recording one can raise the state's format
+    // version. The log's new base record (its initial state) is built below, and must have the same
+    // format version as the state.
     let (directory, wait) = tokens.record(state.directory.resumed());
     state.directory = directory;
     sleep(wait).await;

@@ -41,7 +41,8 @@ pub(crate) struct Member {
     pub(crate) device: Device,
     /// When the device registered, which distinguishes this registration from a later one.
     pub(crate) connected_at_ms: Option<u64>,
-    /// The recipient of a direct message, and the owners of that name.
+    /// For a direct message: the recipient's username, and the principals that owned that username
+    /// when the message was sent.
     pub(crate) to: Option<(Username, Vec<Principal>)>,
 }
 
@@ -108,7 +109,8 @@ impl Envelope {
         self.bytes.get_or_init(encode).clone()
     }
 
-    /// The event for subscribers. Its revision is 0.
+    /// The message as the event that subscribers receive. The event has revision 0, because an
+    /// unordered message has no position in the cluster-wide order.
     pub(crate) fn announcement(&self) -> &Announcement {
         self.announcement.get_or_init(|| {
             let Letter { publication, sent_at_ms, member, .. } = self.letter.clone();

@@ -11,8 +11,9 @@ use crate::outbox::plan::Call;
 /// What a starting relay tells the database just before it begins to deliver.
 pub(in crate::outbox) struct Resumption<'a> {
     pub(in crate::outbox) cluster: &'a str,
-    /// Set if the cluster or the database has lost data, so that every key must be sent again (a
-    /// *refill*). The database then adopts this cursor's series and commit time.
+    /// Set if the cluster or the database has lost data, so that the database must send every key
+    /// again (a *refill*). The database then copies two values from this cursor: the id of its
+    /// sequence of batches (`series`), and the latest commit time that it covers (`through_us`).
     pub(in crate::outbox) refill: Option<Cursor>,
     pub(in crate::outbox) newest_us: u64,
     pub(in crate::outbox) has_swept: bool,
@@ -79,10 +80,10 @@ impl Tables {
     /// Lets delivery continue, and returns the time of the current batch. If `refill` is set, it
     /// first tells the database to send every key again.
     ///
-    /// Both steps must be one transaction. The refill deletes the queued transactions that the
-    /// cluster may already have. Suppose that the relay failed after that step alone. The next
-    /// relay would search the cluster again for data that the database has lost, and would wrongly
-    /// remove the messages of the deleted transactions.
+    /// Both steps must be one transaction. Starting the resend deletes the queued transactions that
+    /// the cluster may already have. Suppose that the relay failed after that step alone. The next
+    /// relay would again look for messages that the cluster has and the database lacks. It would
+    /// find those of the deleted transactions, and wrongly remove them from the cluster.
     pub(in crate::outbox) async fn resume(
         &mut self,
         Claim { term, batch }: Claim,

@@ -101,9 +101,10 @@ impl<'a, H: Host> Recorder<'a, H> {
             }
             drop((database, history));
 
-            // The relay has restarted since the last write, perhaps because the database was
-            // restored or handed over. The recorder learns of that only when it writes, so send the
-            // heartbeat at once.
+            // The relay has restarted since this recorder's last write, perhaps because the
+            // database was restored or another cluster took over the outbox. The recorder detects
+            // those two cases only when a write fails, so make its periodic write (the heartbeat)
+            // due at once.
             if *self.outbox.term.borrow() != self.term {
                 self.heartbeat_at = now;
             }

@@ -32,9 +32,9 @@ BEGIN
     PERFORM WHERE EXISTS (SELECT FROM rollcall_outbox.lanes WHERE retry_at <= started)
       OR EXISTS (SELECT FROM rollcall_outbox.missing WHERE is_due)
       OR pauses > 0 AND EXISTS (SELECT FROM rollcall_outbox.revocations WHERE retry_at <= started);
-    -- A poll that finds no work normally writes nothing. But if its check took 5 ms, deleted rows
-    -- are slowing the scan down. It then goes on to store a newer starting position for the scan,
-    -- so that the next poll skips those rows.
+    -- A poll that finds no work normally writes nothing. But if the checks above took 5 ms, deleted rows are slowing
+    -- down the scan of the table `commits`. The poll then leaves this loop and calls `advance`, which stores a newer
+    -- starting position for the scan, so that the next poll skips those rows.
     EXIT WHEN FOUND OR clock_timestamp() >= started + interval '5 ms';
 
     IF pauses = 0 THEN
@@ -57,9 +57,9 @@ DECLARE
   page rollcall_outbox.call[];
   repairs rollcall_outbox.call[];
 BEGIN
-  -- This is one statement, and so one snapshot. Keys that are sent again from the table `state`
-  -- therefore have their values as of the batch's last call, and no older value can be delivered
-  -- after them.
+  -- Everything below is one SQL statement, so it reads the calls and the table `state` from one snapshot. A key that is
+  -- sent again from `state` therefore has its value as of the batch's last call. No later batch can have a call that
+  -- would overwrite it with an older value.
   WITH bound AS MATERIALIZED (
     SELECT rollcall_outbox.floor(held) AS floor
   ), head AS MATERIALIZED (
@@ -163,7 +163,7 @@ BEGIN
   RETURN taken IS NOT NULL;
 END $$;
 
--- Servers of version 1 call the next three functions, until they are upgraded.
+-- The next three functions exist for servers that still use version 1 of this schema, until they are upgraded.
 CREATE OR REPLACE FUNCTION rollcall_outbox.recover(
   own_term bigint, own_number bigint, own_cluster text, own_series bigint, applied_through timestamptz)
 RETURNS void LANGUAGE sql AS $$
@@ -176,8 +176,8 @@ BEGIN
   RETURN rollcall_outbox.poll(own_term, own_number, 0);
 END $$;
 
--- Records that a server of version 1 refuses the batch's calls from index first + 1 to index last.
--- Their keys are listed as missing, so that the server sets them after its upgrade.
+-- Records that a server which uses schema version 1 refuses the batch's calls from index first + 1 to index last. The
+-- keys of those calls go into the table `missing`, so that the server tries to set them again after its upgrade.
 CREATE OR REPLACE FUNCTION rollcall_outbox.refuse(
   own_term bigint, own_number bigint, first integer, last integer, why text)
 RETURNS void LANGUAGE sql AS $$

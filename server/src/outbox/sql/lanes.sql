@@ -90,14 +90,16 @@ BEGIN
   RETURN released;
 END $$;
 
--- Replaces the batch with its calls after the first ones, to which it applies one verdict each:
+-- Replaces the current batch. It drops as many calls from the start as the argument `first` gives, and applies one of
+-- the relay's verdicts to each remaining call. A lane is a queue of calls that wait for a retry.
 --
 --   {}                                The call stays.
 --   {"splits"}                        It stays, and need not share a commit with its transaction.
 --   {"reason", "lane"}                It goes to the front of a lane, whose calls are all later.
 --   {"reason", "bytes", "deletes"}    It is refused. A deletion may take the place of a set.
 --
--- The new number tells a relay when the database has lost an amendment that the cluster has seen.
+-- The amended batch gets the next batch number. If the database later loses this amendment after the cluster has
+-- applied calls from it, a relay detects that from the numbers.
 CREATE OR REPLACE FUNCTION rollcall_outbox.amend(own_term bigint, own_number bigint, first integer, verdicts json)
 RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
@@ -127,9 +129,9 @@ BEGIN
       ) latest WHERE is_refused AND kind = 'set'
       ON CONFLICT (room, key) DO UPDATE SET reason = excluded.reason, bytes = excluded.bytes, is_due = false
   ), waiting AS MATERIALIZED (
-    -- If the target already has a queue (lane) with waiting messages of this kind, a message that
-    -- must wait again goes to that queue, whichever one the relay has named. It was just taken from
-    -- there, and must stay ahead of the later messages.
+    -- A message that must wait again may have just been taken from its target's queue (lane) of messages. If that queue
+    -- still has waiting messages, the message returns to it, even if the relay's verdict names another queue. That
+    -- keeps the message ahead of the later ones.
     SELECT *, coalesce(parked_at, clock_timestamp()) AS since, coalesce((
       SELECT l.scope FROM rollcall_outbox.lanes l WHERE l.target = rest.target AND l.scope = rest.kind
         AND EXISTS (SELECT FROM rollcall_outbox.parked p WHERE p.target = l.target AND p.scope = l.scope)

@@ -40,19 +40,19 @@ DO $$ BEGIN
 
   -- How far the cluster's presence events are recorded. It has one row once a relay has started.
   CREATE TABLE rollcall_outbox.presence_position (
-    -- Every write must match this number and raises it, so a relay notices another relay or a
-    -- restore. As a changing primary key, it also keeps lookups fast while an open transaction
-    -- holds up VACUUM.
+    -- A relay's write must present this number, and then raises it. A mismatch shows the relay that another relay has
+    -- started, or that the database was restored. The number is also the primary key. Since it changes with each write,
+    -- a lookup skips the old row versions that VACUUM must keep while a transaction is open.
     fence bigint PRIMARY KEY,
     cluster text,
     prefixes text[],
     -- The cluster's revision up to which changes are recorded. If it is NULL, the relay must
     -- compare the whole table with the cluster.
     revision bigint,
-    -- When the relay last had a quorum and had recorded everything.
+    -- The last time at which the relay's server had a quorum, and the relay had queued all presence changes.
     current_at timestamptz,
-    -- After a change of cluster, the names that the new one lacks stay online until this time, so
-    -- that their clients can reconnect.
+    -- After another cluster has taken over the outbox, the names that are online in the table but not in that cluster
+    -- stay online until this time, so that their clients can reconnect.
     grace_until timestamptz
   );
 END $$;

@@ -5,10 +5,10 @@ CREATE OR REPLACE FUNCTION rollcall_outbox.witnesses() RETURNS bigint LANGUAGE s
   SELECT count(*) FROM rollcall_outbox.state WHERE room = '';
 $$;
 
--- Leaves exactly one witness, the row of the table `state` that marks the data as complete. Its key
--- is random, so that it cannot collide with the witness that a running restore is about to load.
--- Two witnesses show that a restore finished after the relay had begun to send all keys to the
--- cluster again (a refill), so that refill starts over.
+-- Ensures that the table `state` has exactly one witness, the row that marks the data as complete. A new witness gets a
+-- random key, so that it cannot collide with the one that a running restore is about to load. If there are two, a
+-- restore has finished loading after the relay had begun to send all keys to the cluster again (a refill). That refill
+-- may have missed keys, so it starts over.
 CREATE OR REPLACE FUNCTION rollcall_outbox.witness() RETURNS void LANGUAGE sql AS $$
   UPDATE rollcall_outbox.batch SET refill = ARRAY['false', '', ''] WHERE rollcall_outbox.witnesses() > 1;
   DELETE FROM rollcall_outbox.state
@@ -60,9 +60,9 @@ RETURNS bigint LANGUAGE sql STABLE AS $$
   WHERE newest_us > 0 AND (taken_us < newest_us OR sweeper IS NOT NULL OR rollcall_outbox.witnesses() = 0);
 $$;
 
--- Records an operator's confirmation of a sweep, which removes from the cluster the keys and
--- messages that this database has lost. `cut_off_us` is the time for which the operator was shown
--- those losses. The call fails if the database now yields a different time.
+-- Records an operator's confirmation that the relay may delete from the cluster the keys and messages that this
+-- database no longer has (a sweep). `cut_off_us` is the time of the database's last batch, as it was when the operator
+-- was shown what would be deleted. The call fails if that time has changed since.
 CREATE OR REPLACE FUNCTION rollcall_outbox.confirm(own_cluster text, newest_us bigint, cut_off_us bigint)
 RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
@@ -98,10 +98,10 @@ CREATE OR REPLACE FUNCTION rollcall_outbox.lost(items json) RETURNS SETOF bigint
   END;
 $$;
 
--- The last step of a relay's start, after any sweep has removed from the cluster what a restored
--- database has lost. It raises the batch's time to at least that of the latest batch that the
--- cluster has seen, and returns it. A sweep considers only messages delivered after this time, so a
--- later restore to this point does not remove the messages that this sweep has kept.
+-- The last step of a relay's start. It follows any sweep, which deletes from the cluster the keys and messages that a
+-- restored database no longer has. It raises the batch's time, `taken_us`, to at least the time of the latest batch
+-- that the cluster has seen, and returns it. A sweep considers only messages from batches after `taken_us`. So if the
+-- database is later restored to this point, the next sweep does not delete the messages that this one has kept.
 CREATE OR REPLACE FUNCTION rollcall_outbox.resume(
   own_term bigint, own_number bigint, newest_us bigint, has_swept boolean)
 RETURNS bigint LANGUAGE sql AS $$

@@ -30,8 +30,9 @@ BEGIN
   RETURN EXISTS (SELECT FROM rollcall_outbox.revocations WHERE retry_at <= now());
 END $$;
 
--- Raises an error unless the relay still has the current term. Requests that do not change the
--- batch use this instead of hold, so that they need not wait for the batch's lock.
+-- Raises an error unless `own_term` is still the stored term, the random number that identifies the current relay.
+-- Requests that do not change the batch call this instead of the function `hold`, which also locks the batch's row, so
+-- that they need not wait for that lock.
 CREATE OR REPLACE FUNCTION rollcall_outbox.check_term(own_term bigint)
 RETURNS void LANGUAGE plpgsql SET enable_seqscan = off SET jit = off AS $$
 BEGIN

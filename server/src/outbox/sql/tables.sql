@@ -9,8 +9,9 @@ DO $$ BEGIN
     RETURN;
   END IF;
 
-  -- This table has one row. "version" is the oldest schema version whose servers can still deliver
-  -- from this schema. "cluster" may take the calls, and "former" lists earlier owners.
+  -- This table has one row. "version" is the oldest schema version that a server may use and still deliver from this
+  -- schema. "cluster" is the id of the one cluster that may deliver the calls, and "former" lists the clusters that did
+  -- so earlier.
   CREATE TABLE rollcall_outbox.owner (
     version integer PRIMARY KEY,
     cluster text,
@@ -44,8 +45,8 @@ DO $$ BEGIN
     is_split boolean NOT NULL DEFAULT false
   );
 
-  -- The current value of every key, from which a refill can rebuild the rooms. A deleted key stays
-  -- for 30 days, so that a refill deletes it too.
+  -- The current value of every key. From this table the relay can send all keys to the cluster again (a refill). A
+  -- deleted key keeps its row for 30 days, so that a refill also deletes the key from the cluster.
   CREATE TABLE rollcall_outbox.state (
     room text COLLATE "C",
     key text COLLATE "C",
@@ -54,7 +55,8 @@ DO $$ BEGIN
     PRIMARY KEY (room, key)
   );
   CREATE INDEX tombstones ON rollcall_outbox.state (deleted_at) WHERE deleted_at IS NOT NULL;
-  -- A refill sends deletions first, because a full room may need the space that they free.
+  -- The order in which all keys are sent to the cluster again (a refill). Deletions come first, because a full room may
+  -- need the space that they free.
   CREATE INDEX refill_order ON rollcall_outbox.state ((deleted_at IS NULL), room, key);
 
   -- The calls that the server has refused, or that may already have been delivered. They stay for 7
@@ -90,13 +92,14 @@ DO $$ BEGIN
     -- The cluster that may have applied the calls.
     cluster text,
     calls rollcall_outbox.call[],
-    -- The index of the last call that a server of version 1 has refused. Delivery resumes after it.
+    -- The index in `calls` of the last call that was refused by a server which uses schema version 1. Delivery resumes
+    -- after that call.
     settled integer NOT NULL DEFAULT 0,
     -- The earliest commit time in this batch, and the latest commit time in any batch so far.
     since timestamptz,
     through timestamptz NOT NULL DEFAULT 'epoch',
-    -- Where the scan for the next batch starts. Every undelivered transaction that had committed
-    -- when this snapshot was taken has a position at or above the floor.
+    -- Where the scan of the table `commits` for the next batch starts. Every undelivered transaction that had committed
+    -- when `snapshot` was taken has a position of at least `floor`.
     snapshot pg_snapshot,
     floor bigint NOT NULL DEFAULT 0,
     -- While all keys are being sent to the cluster again (a refill), the last entry of the index
@@ -118,17 +121,18 @@ DO $$ BEGIN
     -- and when its transaction committed. They may be shorter than `calls`.
     ADD parked_at timestamptz[],
     ADD committed_us bigint[],
-    -- When this batch was taken. The time increases with each batch. If the database is restored to
-    -- this point, the relay removes the messages of later batches from the cluster (a sweep).
+    -- When the relay formed this batch. The time increases with each batch. If the database is restored to this point,
+    -- the relay deletes from the cluster the messages of the batches with later times (a sweep).
     ADD taken_us bigint,
     -- For each cluster that owned the outbox earlier, the value of `taken_us` when another cluster
     -- took over.
     ADD departures jsonb,
-    -- A sweep removes from the cluster what a restored database has lost. These are the cluster
-    -- whose sweep is running or confirmed, and the time when the last sweep ended.
+    -- After a restore, a sweep deletes from the cluster the keys and messages that this database no longer has.
+    -- `sweeper` is the cluster whose sweep is running, or was confirmed by an operator. `swept_at` is when the last
+    -- sweep ended.
     ADD sweeper text,
     ADD swept_at timestamptz,
-    -- Why the relay waits for a hand-over.
+    -- Why the relay has stopped delivering until an operator runs `rollcall outbox hand-over`.
     ADD wait_reason text;
 
   -- The keys and messages that the relay has removed from the cluster, because a restore of this
@@ -153,8 +157,8 @@ DO $$ BEGIN
     room text COLLATE "C",
     key text COLLATE "C",
     reason text NOT NULL,
-    -- The bytes that the key needs. It is NULL if no room could accept the value, and 0 if the room
-    -- may still show an old value, so that the key is retried at once.
+    -- The bytes of free space that the key needs in its room. It is NULL if no room could accept the value. It is 0 if
+    -- the room may still show the key's old value, which makes the relay retry the key at once.
     bytes integer,
     -- Whether the next batch sets the key again.
     is_due boolean NOT NULL DEFAULT false,

@@ -1,5 +1,6 @@
-//! Restores a backup: its state into a data directory, and its objects into a new folder of the
-//! archive.
+//! Restores a backup. Its replicated state goes into a data directory. Its objects, the files that
+//! hold archived rooms, go into a new folder of the archive: a subdirectory or key prefix with this
+//! cluster's objects.
 
 use std::io::{self, Read};
 use std::path::Path;
@@ -29,8 +30,9 @@ pub struct RestoredArchive {
     pub location: Location,
     /// The number of objects.
     pub objects: usize,
-    /// The new archive folder into which the objects were copied. `None` if the backup file does
-    /// not contain the objects, which then stay in the old cluster's folders.
+    /// The new folder (a subdirectory or key prefix of the archive) into which the archived rooms'
+    /// objects were copied. `None` if the backup file does not contain the objects, which then stay
+    /// where the old cluster stored them.
     pub folder: Option<String>,
 }
 
@@ -54,8 +56,9 @@ pub fn restore_with_archive(
             let (_, uploads) = match &mut target {
                 Some(target) => target,
                 None => {
-                    // Refuse an unusable data directory or `next_number` now, before the long
-                    // upload of the objects.
+                    // Check the data directory and `next_number`, the sequence number at which the
+                    // restored cluster continues. If either is unusable, fail now, before the long
+                    // upload of the archived rooms.
                     let (head, directory) = reader.state().expect("the state precedes the objects");
                     choose_next_number(head, directory, next_number)?;
                     target.insert((lock_empty(data_dir)?, Uploads::start(&location)?))
@@ -96,8 +99,9 @@ pub(super) fn install(
     let (users, revision) = (directory.database().user_count(), directory.revision());
     let salt =
         getrandom::u64().map_err(|it| DataError::Io(data_dir.into(), io::Error::other(it)))?;
-    // The uploaded objects are kept from here on, because even a failure may leave a restored state
-    // that needs them.
+    // From here on, an error no longer deletes the objects that were uploaded to the archive. Even
+    // a restore that fails may have written the state to the data directory, and that state refers
+    // to those objects.
     let folder = uploads.map(|uploads| uploads.keep().to_string());
     let directory = intent.record(directory);
     memory::describe_restore(directory.database());
@@ -114,9 +118,10 @@ pub(super) fn install(
     if let Some((root, folder)) = location.as_directory().zip(folder.as_ref()) {
         let is_new = std::fs::read_dir(root).is_ok_and(|entries| entries.count() == 1);
         let created = if is_new { root.to_owned() } else { root.join(folder) };
-        // If the superuser runs the restore, give the new archive files to the owner of the data
-        // directory. The superuser may have just created that directory, and so own it. For that
-        // case, also try the owner of the archive's top directory, `root`.
+        // If the superuser runs the restore, change the owner of the new archive files to the owner
+        // of the data directory. That has no effect if the superuser has just created the data
+        // directory, and so owns it. For that case, also try the owner of the archive's top
+        // directory, `root`.
         give_to_owner(data_dir, &created);
         give_to_owner(root, &created);
     }
@@ -212,8 +217,8 @@ impl Uploads {
 
     fn send(&mut self, bytes: usize, request: Request) {
         self.in_flight = (self.in_flight.0 + 1, self.in_flight.1 + bytes);
-        // The channel has space for every request in flight. If the thread is gone, the next wait
-        // reports it.
+        // Ignore a send error. The channel cannot be full, because it has space for every upload in
+        // flight. If the upload thread has exited, the next `wait_until` returns an error.
         let _ = self.requests.try_send(request);
     }
 

@@ -280,9 +280,9 @@ async fn write(
                 Ok(frame) => frame,
                 Err(end) => {
                     // Send the collected messages now, because the process may exit before the
-                    // close frame is sent. They may include a stopping server's promise (its vote)
-                    // to the next leader. Without that promise, the next leader would have to wait
-                    // before it serves requests (R24).
+                    // close frame is sent. They may include this stopping server's vote for the
+                    // next leader. Without that vote, the next leader would have to wait before it
+                    // serves requests (rule R24 in `docs/internals/replication.md`).
                     for message in messages {
                         sink.feed(message).await.map_err(|error| end_of(&error))?;
                     }
@@ -360,7 +360,8 @@ const REASON_BYTES: usize = 123;
 const BATCH_FRAMES: usize = 256;
 /// A batch of peer frames is passed to the node or the socket once it reaches this many bytes.
 const BATCH_BYTES: usize = 256 * 1024;
-/// How often the node is notified of bytes that complete no frame.
+/// While a peer's frame has arrived only in part, the replica's task is notified at this interval
+/// that bytes are still arriving.
 const RECEIVING_INTERVAL: Duration = Duration::from_millis(25);
 /// The size of a peer connection's read buffer. It is small, because the WebSocket library zeroes
 /// the buffer before every read.

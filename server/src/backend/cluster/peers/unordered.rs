@@ -15,7 +15,8 @@ use tokio::sync::Notify;
 
 use crate::backend::relay::{Malformed, Outgoing, Reach, Relay, Route, Scope};
 
-/// The part of one peer connection that carries unordered messages between the two servers' relays.
+/// The part of one peer connection that carries unordered messages, which bypass the replicated
+/// log. It connects the two servers' `Relay`s, which route such messages to their listeners.
 pub(super) struct Lane {
     relay: Arc<Relay>,
     route: Route,
@@ -30,7 +31,7 @@ pub(super) struct Lane {
 /// The part of a frame after [`MARKER`]. The variant order is part of the peer protocol.
 #[derive(Serialize, Deserialize)]
 enum Head {
-    /// An encoded envelope follows.
+    /// The rest of the frame is one encoded unordered message.
     Message,
     Listen(Scope),
     Unlisten(Scope),
