@@ -10,7 +10,7 @@ CREATE TABLE IF NOT EXISTS lots (
     version double precision NOT NULL DEFAULT 1
 );
 
--- A counter would repeat its numbers after a restore of the database, so that a lost bid could hide a new one.
+-- Versions follow the clock. After a database restore, a counter would reuse a lost bid's version and hide a new bid.
 CREATE OR REPLACE FUNCTION next_version() RETURNS trigger LANGUAGE plpgsql AS $$
 BEGIN
     NEW.version := greatest(OLD.version + 1, floor(extract(epoch FROM clock_timestamp()) * 1000));
@@ -19,8 +19,8 @@ END $$;
 
 CREATE OR REPLACE TRIGGER next_version BEFORE UPDATE ON lots FOR EACH ROW EXECUTE FUNCTION next_version();
 
--- New lots get their key too, so that a refill can reset every lot after a restore of the database.
--- Without the first check, any role could publish by attaching this function to a temporary table.
+-- Inserts also set the lot's key in room state, so that Rollcall can reset every lot after a restore of the database.
+-- Without the check of `TG_RELID`, any role could publish by attaching this function to a temporary table.
 CREATE OR REPLACE FUNCTION publish_lot() RETURNS trigger LANGUAGE plpgsql
 SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN

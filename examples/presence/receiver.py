@@ -90,7 +90,7 @@ class Server(HTTPServer):
     def handle_timeout(self) -> None:
         with suppress(RollcallError), db:
             check_cluster()
-            # After an outage, events may be waiting.
+            # Mark the table as current, unless it is a minute behind: events from an outage may still be undelivered.
             if now_ms() - position("at_ms") < 60_000:
                 db.execute("UPDATE position SET at_ms = ?", (now_ms(),))
 

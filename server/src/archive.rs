@@ -1,6 +1,8 @@
-//! This server's access to archived rooms: it fetches objects for reads, loads them for writes and,
-//! on the leader or coordinator, drives the archiver.
+//! This server's access to archived rooms, whose data is kept in *objects* in the archive's
+//! storage.
 //!
+//! A read fetches the objects that it needs, and a write first loads them back into the replicated
+//! state. The leader or coordinator also runs the *archiver*, which moves data to the storage.
 //! `rollcall_replica::archive` decides which objects a request needs and what is archived.
 
 mod backups;

@@ -40,8 +40,8 @@ pub(crate) use rights::{Permissions, matches_any, may_watch};
 /// The tokens that a server accepts.
 #[derive(Clone, Default)]
 pub(crate) struct Auth {
-    /// The configuration file's text at the start or the last reload. Its static tokens may have
-    /// been replaced since, without a reload.
+    /// The configuration file's text at the server's start or last reload. The static tokens in
+    /// this text may be outdated, because `with_tokens_of` replaces those in use without a reload.
     text: Arc<str>,
     verifier: Verifier,
     rules: Rules,
@@ -78,10 +78,12 @@ pub(crate) enum Cause {
     /// This claim is a time in milliseconds instead of seconds.
     Milliseconds(&'static str),
     Revoked,
-    /// `rollcall restore` or `rollcall resume` has revoked all tokens that were issued before it.
+    /// The token was issued before a `rollcall restore` or `rollcall resume` that revoked all
+    /// earlier tokens.
     Restored,
     Blocked,
-    /// The JWKS URL may have gained the token's key since the last fetch.
+    /// The token's signing key is not among the cached keys of the JWKS URL. It may have been added
+    /// there since the last fetch.
     UnknownKey,
     /// No fetch of the JWKS URL has succeeded, so the token may be valid.
     NoKeys,
@@ -126,7 +128,8 @@ impl Grant {
         Self { subject: None, rights, expires_at_ms: None, proof: Proof::OperatorKey }
     }
 
-    /// A warning if the token lists a room that it cannot join.
+    /// A warning about the token's permissions: an invalid entry was ignored, a name in `rooms`
+    /// looks like a pattern, or the token's subject is not a valid name for joining its rooms.
     pub(crate) fn warning(&self) -> Option<String> {
         self.rights.ignored.clone().or_else(|| self.rights.pattern_warning.clone()).or_else(|| {
             let subject = self.subject.as_ref()?.as_str();
@@ -224,7 +227,8 @@ impl Auth {
         text.and_then(|text| Self::parse(&text)).map_err(|errors| errors_in(file, errors))
     }
 
-    /// Reads the key files again. Changes to the `[auth]` table of `file` wait for a reload.
+    /// Reads the key files again, using the `[auth]` table as it was last loaded. Later edits to
+    /// that table in the configuration file `file` take effect only at a configuration reload.
     ///
     /// # Errors
     /// Those of [`Self::load`].
@@ -266,7 +270,8 @@ impl Auth {
         self.verifier.remote.clone()
     }
 
-    /// Whether `keys` or `secret_file` is set, even if it has no key at the moment.
+    /// Whether the setting `keys` or `secret_file` is present in `[auth]`, even if the file or URL
+    /// that it names has no key at the moment.
     pub(crate) const fn verifies_jwts(&self) -> bool {
         !self.files.is_empty() || self.verifier.remote.is_some()
     }

@@ -18,8 +18,11 @@ pub struct Format(pub u32);
 impl Format {
     /// The original format, from before formats were numbered.
     pub const FIRST: Self = Self(1);
-    /// The oldest format of a peer connection, and of a log that takes requests. An older log is
-    /// replayed as it was released, and then switches to this format (R38a, G19).
+    /// The oldest format that a peer connection may use, and the oldest in which the replicated log
+    /// accepts requests.
+    ///
+    /// A log in an older format is replayed with the behavior of the release that wrote it, and
+    /// then switches to this format (R38a and G19 in `docs/internals`).
     pub const OLDEST_SERVED: Self = Self(9);
     /// The newest encoding format. It may be extended until a release writes it (`tests/data` has
     /// samples of released formats). After that, any addition needs a new format number.
@@ -55,8 +58,9 @@ impl Format {
         self.within(|| postcard::take_from_bytes(bytes))
     }
 
-    /// The format of new files for a log in this format. Format 2 has two layouts on disk, so it is
-    /// only read.
+    /// The format in which new files are written while the replicated log is in this format. That
+    /// is the same format, except that 3 replaces 2: existing files of format 2 have two different
+    /// layouts, so format 2 is read but never written.
     #[must_use]
     pub const fn for_files(self) -> Self {
         if self.0 == 2 { Self(3) } else { self }
@@ -132,12 +136,14 @@ thread_local! {
     /// The format version in use by the current encoding or decoding call. It is thread-local
     /// because serde cannot pass context to a value's fields.
     static CURRENT: Cell<Format> = const { Cell::new(Format::NEWEST) };
-    /// Whether [`Format::read_all`] is trying the second layout of format 2.
+    /// Whether [`Format::read_all`] has failed to decode a frame of format 2, and is retrying with
+    /// the registrations in the layout of format 3. Some builds wrote such frames.
     static IS_EXTENDED: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Runs the decoder `read` for a field that has two possible layouts in storage format 2, using the
-/// layout that is currently being tried.
+/// Runs `read`, the decoder of a field that some builds stored in the layout of format 3 in files
+/// labeled as format 2. While `Format::read_all` retries a frame with that layout, `read` runs in
+/// format 3. Otherwise it runs in the current format.
 pub(crate) fn read_extended<T>(read: impl FnOnce() -> T) -> T {
     if IS_EXTENDED.get() { Format(3).within(read) } else { read() }
 }

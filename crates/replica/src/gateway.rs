@@ -99,8 +99,8 @@ pub struct Gateway {
     ticked: Instant,
     log_contact: LogContact,
     store_progress: StoreProgress,
-    /// The total bytes of the batches read from the log, now and at this gateway's last report of
-    /// its saved state.
+    /// The total bytes of the batches that this gateway has read from the log. The next field is
+    /// that total when the gateway last sent a batch, which reports how far its state is saved.
     bytes_read: u64,
     bytes_read_at_last_batch: u64,
     /// The number and send time of the last batch sent to the log store.
@@ -172,7 +172,8 @@ impl Gateway {
         self.entries.len()
     }
 
-    /// Whether the driver should pause reading from the log store.
+    /// Whether so many received entries wait to be applied that the driver, the code that does this
+    /// state machine's I/O, should pause reading from the log store.
     #[must_use]
     pub fn is_backlog_full(&self) -> bool {
         self.backlog() >= BACKLOG
@@ -420,7 +421,8 @@ impl Gateway {
             } else {
                 self.applying = None;
                 self.state.finish(at);
-                // If this entry began in an earlier round of work, end the current round now. A
+                // A gateway applies entries in rounds of limited work, and handles other input in
+                // between. If this entry began in an earlier round, end the current round now. A
                 // snapshot can be taken only between entries, and under a backlog every round might
                 // otherwise end in the middle of one.
                 if continues_entry {
@@ -545,8 +547,9 @@ impl Gateway {
         }
     }
 
-    /// Handles a logged report of a client connection (`Attach`) from any gateway, including this
-    /// one.
+    /// Handles an applied `Attach` step, by which any gateway, including this one, records in the
+    /// log that a client has connected to it. `opened` is the client's session, or the reason why
+    /// it gets none.
     fn attached(&mut self, identity: &Identity, opened: Opened, waiter: Waiter) {
         let session = match opened {
             Opened::Live { generation, next_id } => {
@@ -557,7 +560,8 @@ impl Gateway {
         };
         if session.is_ok() {
             self.expiry.timers.handle_resumed(self.now, identity);
-            // The client's other connections also keep its session alive (R29).
+            // Also record in the log this client's other connections to this gateway that have no
+            // session yet, so that they keep the session alive too (R29).
             for link in self.links.with(identity, LinkSession::Without) {
                 self.attach(link);
             }

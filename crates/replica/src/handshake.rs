@@ -32,7 +32,8 @@ pub fn choose<'a>(offered: impl Iterator<Item = &'a str>) -> Option<Format> {
     offered.filter_map(known).max()
 }
 
-/// The formats of peer connections. A log in an older format is replicated over these too.
+/// The formats that a peer connection may use, newest first. A replicated log whose format is older
+/// than all of them is also sent over a connection in one of these formats.
 fn formats() -> impl Iterator<Item = Format> {
     Format::known().filter(|format| *format >= Format::OLDEST_SERVED)
 }
@@ -131,12 +132,12 @@ impl LinkPolicy {
         Introduction { node: self.me, process, members: self.members.ids().collect() }
     }
 
-    /// Whether this server is responsible for dialing the server `id`. A member dials the lower
-    /// ids, and a non-member dials all servers.
+    /// Whether this server is responsible for dialing the server `id`. A member of the cluster
+    /// dials the servers with lower ids, and a non-member dials all servers.
     ///
-    /// The driver also dials the remaining servers, but only until each has dialed this process.
-    /// Such a server may still resolve this server's name to an old address, and so fail to
-    /// connect.
+    /// The networking code also dials each server with a higher id, but only until that server has
+    /// dialed this process. The reason is that the other server may still resolve this server's
+    /// name to an old address, and so fail to connect.
     #[must_use]
     pub fn dials(&self, id: NodeId) -> bool {
         id < self.me || (id != self.me && !self.members.contains(self.me))
@@ -167,8 +168,8 @@ impl LinkPolicy {
     }
 
     /// Whether a new connection to `peer`, opened by `dialer`, replaces the one that
-    /// `earlier_dialer` opened. If two servers dial each other at once, both keep the connection of
-    /// the higher id, in whichever order they arrive.
+    /// `earlier_dialer` opened. If two servers dial each other at once, both keep the connection
+    /// that the server with the higher id opened, whichever connection arrives first.
     #[must_use]
     pub fn replaces(
         &self,

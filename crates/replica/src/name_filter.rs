@@ -1,20 +1,20 @@
-//! A Bloom filter of the user names in an archived object, by which a scan skips objects without
-//! its user.
+//! A Bloom filter of the user names in an archived object. A scan of the archive for one user's
+//! data skips each object whose filter lacks that user's name.
 //!
-//! The size, the hash and the order of bits are part of the stored format. After any change to
-//! them, an erasure would miss data in existing objects.
+//! The filter's size, hash and order of bits are part of the stored format. If one of them changed,
+//! existing filters would be misread, and erasing a user's data would skip objects that contain it.
 
 use serde::{Deserialize, Serialize};
 
-/// A set of names with false positives. It reports a name that it lacks for 0.1% of the objects
-/// with 10 names, and for 5% of those with 30.
+/// A Bloom filter of the names in one archived object. It wrongly matches an absent name with a
+/// probability of 0.1% if the object has 10 names, and of 5% if it has 30.
 ///
-/// Each object has its own `salt`. Otherwise a name that collides with a team's names would match
-/// all of that team's rooms.
+/// Each object hashes names with its own `salt`. Otherwise a name that wrongly matches one group of
+/// users would do so in the objects of every room that has the same users.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct NameFilter([u8; BYTES]);
 
-/// A name as a [`NameFilter`] takes it.
+/// The hash of a user name, which is the form in which a [`NameFilter`] adds and looks up names.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct NameHash(u64);
 
@@ -52,8 +52,9 @@ impl NameHash {
         }))
     }
 
-    /// Mixes in the salt with the finalizer of `SplitMix64`, and takes a position from each quarter
-    /// of the result.
+    /// The positions of the four filter bits that stand for this name. The name's hash is mixed
+    /// with `salt` by the finalizer of `SplitMix64`, and each 16 bits of the result give one
+    /// position.
     fn bits(self, salt: u32) -> [usize; 4] {
         let mut hash = self.0 ^ u64::from(salt);
         hash = (hash ^ (hash >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);

@@ -53,8 +53,9 @@ pub struct Config {
     pub snapshot_every: u64,
     /// The conditions that trigger a snapshot besides the entry count `snapshot_every`.
     pub compaction: Compaction,
-    /// The most committed entries that one round applies, or 1/16 of the waiting entries if that is
-    /// more. A round also ends after a fixed number of changes or bytes.
+    /// The most committed entries that are applied in one *round*, that is, before other input is
+    /// handled. If 1/16 of the unapplied committed entries is more, that is the limit instead. A
+    /// round also ends after a fixed number of changes or bytes.
     pub apply_at_once: u64,
     /// The message retention limits, which apply to the cluster while this server leads.
     pub messages: MessageBounds,
@@ -99,8 +100,8 @@ pub enum Input {
         frame: Frame,
     },
     /// Bytes arrived from another server without completing a message. They keep the connection
-    /// open, but never count as a heartbeat (R3). The driver should report them about once per
-    /// heartbeat.
+    /// open, but never count as a heartbeat (R3). While they arrive, the code that reads the socket
+    /// should pass this input about once per heartbeat interval.
     Receiving {
         /// The sending server.
         peer: NodeId,
@@ -120,8 +121,8 @@ pub enum Input {
     Shutdown,
     /// Transfers leadership if this server leads, in preparation for a later shutdown.
     HandOver,
-    /// Allows this server to create a new cluster, if it started with `is_bootstrap_held` and has
-    /// been waiting for that permission.
+    /// Allows this server to create a new cluster. It matters only to a server that was started
+    /// with `is_bootstrap_held`, the flag that makes it wait for this input before it does so.
     PermitBootstrap,
     /// A client request or connection event.
     Client(ClientInput),
@@ -151,7 +152,7 @@ pub enum Output {
         /// The reason for closing the connection.
         why: CloseReason,
     },
-    /// Append a record to the journal, after all earlier ones.
+    /// Append a record to the journal, this server's write-ahead file, after all earlier records.
     Store(Record),
     /// A response or notification for clients.
     Client(ClientOutput),
@@ -194,13 +195,15 @@ pub struct Replica {
     committed: Index,
     /// How much more of the log this server may apply before it pauses to handle other input.
     budget: Budget,
-    /// The bytes of log entries that were still unapplied when applying last kept up with the log.
-    /// While the backlog is larger, the driver applies more entries before it takes new input.
+    /// The size, in bytes, of the unapplied log entries when this server last applied entries as
+    /// fast as they arrived. While the backlog is larger than this, the server is falling behind,
+    /// and applies more entries before it takes new input.
     ///
-    /// A start or a log transfer sets it to `u64::MAX`, so that replaying the log does not hold
-    /// back other input.
+    /// It is set to `u64::MAX` at startup and when a log is received from another server, so that
+    /// replaying that log does not hold back other input.
     unapplied_bytes: u64,
-    /// Why the server stops, until the committed entries are applied and [`Output::Stop`] follows.
+    /// The reason for stopping, while this server applies its remaining committed entries. Once
+    /// they are applied, the reason is returned in [`Output::Stop`].
     stopping: Option<StopReason>,
     links: Links,
     writes: Writes,
@@ -214,11 +217,11 @@ pub struct Replica {
     /// index that it must apply before it starts managing sessions.
     settles: Option<(Epoch, Index)>,
     following: Option<Following>,
-    /// The last known time of contact with a leader. Client connections are closed once it is
-    /// `cutoff` old (R34).
+    /// The last known time of contact with a leader. Once the timeout `Timings::cutoff` has passed
+    /// since then, this server closes its client connections (R34).
     last_contact: Instant,
-    /// The value of `last_contact` when clients were last told to move, so that this happens once
-    /// per outage.
+    /// The value that `last_contact` had when this server last sent its clients to other servers
+    /// for lack of a leader. Comparing the two ensures that this happens only once per outage.
     cut_off: Option<Instant>,
     /// The earliest time at which more sessions may be expired.
     expires_from: Instant,
@@ -245,7 +248,8 @@ pub struct Relayed {
     pub writes: u64,
     /// Session requests forwarded for client connections.
     pub sessions: u64,
-    /// Forwarded read point requests. One request serves all reads that were waiting.
+    /// Requests to the leader for the log index that this server must apply before it answers a
+    /// read. One request serves all reads that were waiting.
     pub reads: u64,
 }
 
@@ -368,13 +372,15 @@ impl Replica {
         Relayed { reads: self.consensus.read_point_requests(), ..self.relayed }
     }
 
-    /// The time until which reads may be answered from the applied state without consulting the
-    /// replica. This is the end of this server's read lease, provided that the lease's read index
-    /// has been applied: a read must reflect every write that was acknowledged before it arrived
-    /// (R19).
+    /// The time until which other threads may answer reads from the applied state without
+    /// consulting this state machine.
     ///
-    /// The driver must publish this deadline to readers together with the current state. When the
-    /// deadline changes, the driver must publish the new one before it sends any output polled
+    /// That is the end of this server's read lease. The result is `None` until the server has
+    /// applied the log up to the index that the lease requires, because a read must reflect every
+    /// write that was acknowledged before it arrived (R19).
+    ///
+    /// The caller must pass this deadline to those threads together with the current state. When
+    /// the deadline changes, the caller must pass on the new one before it sends any output polled
     /// afterwards. Such outputs may rely on the lease having ended, or on this server having newer
     /// entries.
     #[must_use]
@@ -391,7 +397,8 @@ impl Replica {
         self.consensus.set_date(now, wall_ms);
     }
 
-    /// The agreed time. A leader uses it for timestamps and expiry, never for protocol timeouts.
+    /// The *agreed time*: the wall-clock time as estimated from the servers' clocks together. A
+    /// leader uses it for timestamps and for the expiry of data, never for protocol timeouts.
     #[must_use]
     pub const fn clock(&self) -> &Clock {
         self.consensus.clock()
@@ -527,8 +534,8 @@ impl Replica {
             } else if let Some(output) = self.consensus.poll_output() {
                 self.handle_output(output);
             } else if self.is_behind() && !self.budget.is_spent() {
-                // Apply only after all consensus outputs are handled, because a snapshot may have
-                // replaced the entries.
+                // Apply committed entries only after all outputs of consensus are handled. One of
+                // those outputs may install a snapshot that has replaced these entries.
                 self.apply_some();
             } else if !self.settle()
                 && !self.answer_pending_attaches()
@@ -585,8 +592,8 @@ impl Replica {
                 self.outputs.push_back(Output::ClosePeer { peer, link, why });
             }
             ConsensusOutput::Store(record) => {
-                // Entries that a new leader's log replaces are never applied here, but stay on
-                // disk, so schedule their erasure.
+                // `Adopt` replaces this server's log with a new leader's. The replaced entries are
+                // never applied here, but their data stays on disk, so schedule its erasure.
                 if matches!(record, Record::Adopt(_)) {
                     self.compactor.erasure.arm(self.now);
                     // A log that was received from another server is replayed like the server's own
@@ -622,8 +629,9 @@ impl Replica {
         }
     }
 
-    /// Routes a session message to the follower's or the leader's side. A message from another
-    /// epoch, or from an earlier connection to the leader, is dropped (R30).
+    /// Routes another server's message about client sessions: a leader's message to this server's
+    /// follower code, and a follower's to its leader code. A message from another epoch, or from an
+    /// earlier connection to the leader, is dropped (R30).
     fn handle_session(&mut self, peer: NodeId, link: PeerLink, message: SessionMessage) {
         let SessionMessage { epoch, body } = message;
         match body {

@@ -1,5 +1,8 @@
-//! Decides when a server reports its configured rules, and which rule commands it logs while it
-//! leads (A9 of docs/internals/archive.md). The owning replica or gateway submits them.
+//! Decides when a server reports the room rules in its configuration, and which commands a leader
+//! appends to the replicated log to set the cluster's rules from those reports.
+//!
+//! The `Replica` or `Gateway` that owns this state submits the reports and commands. Section A9 of
+//! docs/internals/archive.md specifies them.
 
 use std::time::Duration;
 
@@ -18,8 +21,9 @@ pub(crate) struct RuleSync {
     report_at: Instant,
     checked: Option<Check>,
     proposed: Option<Proposal>,
-    /// The limits of archived rooms that this server's last applied change of the rules has
-    /// lowered. They stay here until the driver takes them for the server logs.
+    /// The retention limits of archived rooms that were lowered by the last applied change of the
+    /// room rules that this server proposed. They stay here until `take_lowered` returns them for
+    /// the server logs.
     lowered: Vec<Lowered>,
 }
 
@@ -32,8 +36,9 @@ struct Check {
     again_at: Option<Instant>,
 }
 
-/// Measures the time toward the delay before a lower limit of archived rooms (a reduction) applies:
-/// how long this server has led since the log's pending reductions last changed.
+/// Measures how long this server has led since the list of pending *reductions* in the replicated
+/// state last changed. A reduction is a lowered limit of archived rooms, which applies only after a
+/// delay. The measured time counts toward that delay.
 #[derive(Clone, Debug, Default)]
 struct Stopwatch {
     reductions: Vec<Reduction>,
@@ -78,8 +83,9 @@ impl RuleSync {
     ) -> Option<ConfiguredRules> {
         let logged = database.reports.of(me);
         if logged == self.configured.as_ref() {
-            // Share the log's copy of the rules. `next_report` runs several times per round, and
-            // can then compare pointers instead of every rule.
+            // The replicated state has the same rules, so keep a pointer to its copy. `next_report`
+            // runs several times per event loop iteration, and can then compare two pointers
+            // instead of every rule.
             self.configured = logged.cloned();
         }
         self.next_report(database, me).filter(|at| *at <= now)?;
@@ -142,17 +148,18 @@ impl RuleSync {
 impl Stopwatch {
     fn read_ms(&mut self, now: Instant, reductions: &[Reduction]) -> u64 {
         if self.reductions == reductions {
-            // A gap between two readings counts only up to a limit. During a longer one, this
-            // server was suspended or did not lead.
+            // Count at most `MAX_GAP` of the time since this stopwatch was last read. A longer
+            // pause means that this server was suspended or did not lead.
             self.ran += now.since(self.read_at).min(MAX_GAP);
         } else {
             self.reductions = reductions.to_vec();
             self.ran = Duration::ZERO;
         }
         self.read_at = now;
-        // Cap the result at about the most time that one log entry records. While the log accepts
-        // no entries, no other server can cancel a pending reduction of a limit, so that time must
-        // not count toward the reduction's delay.
+        // The leader records the measured time in the log, at least every `Reduction::STEP_MS`, so
+        // cap the result near that. More accumulates only while the log accepts no entries. No
+        // other server can cancel the pending reduction of a limit during that time, so it must not
+        // count toward the reduction's delay.
         self.ran.min(Duration::from_millis(Reduction::STEP_MS) + MAX_GAP).as_millis() as u64
     }
 }

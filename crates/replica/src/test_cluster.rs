@@ -42,14 +42,15 @@ pub(crate) struct World {
     pub(crate) grace: Duration,
     /// The number of log entries between snapshots, for test servers started from now on.
     pub(crate) snapshot_every: u64,
-    /// The log size and erasure deadline that trigger a snapshot, for test servers started from now
-    /// on.
+    /// The conditions that trigger a snapshot, for test servers started from now on: the log's
+    /// size, and the deadline for erasing deleted data from disk.
     pub(crate) compaction: Compaction,
     /// The most log entries applied at once, for test servers started from now on.
     pub(crate) apply_at_once: u64,
-    /// The newest format of each server that stands for an older release.
+    /// For each test server that simulates an older release, the newest format that it supports.
     pub(crate) old: BTreeMap<u32, Format>,
-    /// Whether timers run between each message or sync and its outputs, as on a busy server.
+    /// Whether a test server runs its timers after it handles a message or a completed disk sync,
+    /// but before it polls the resulting outputs. That order occurs on a busy server.
     pub(crate) runs_timers_before_outputs: bool,
     /// The free memory of test servers started from now on.
     pub(crate) headroom: Headroom,
@@ -450,7 +451,8 @@ impl World {
         link
     }
 
-    /// Delivers a forged message to `to` on its connection from `from`, with the next frame number.
+    /// Delivers `message` to server `to` as if server `from` had sent it. The message gets the
+    /// sequence number that `to` expects next on that peer connection.
     pub(crate) fn forge(&mut self, from: u32, to: u32, message: Message) {
         let Some(link) = self.server(to).links.get(&from).copied() else { return };
         let (now, peer) = (self.now, NodeId(from));

@@ -143,8 +143,8 @@ impl Backups {
         let mut known = self.known();
         known.recorded_keep_s = Some(catalog.last_keep_s().unwrap_or(0));
         if context.backup_every().is_some() {
-            // A backup that the archiver has completed during the listing must not be replaced by
-            // an older one.
+            // Use the listing's newest backup only if `known.newest` has not changed meanwhile. If
+            // it has, this server has just completed a backup, which the listing may lack.
             if known.newest == before {
                 known.newest = catalog.newest();
             }
@@ -162,12 +162,12 @@ impl Backups {
     }
 }
 
-/// Whether, as far as this follower can tell, the state has not changed since the backup `seal` was
-/// taken.
+/// Whether, as far as this follower can tell, the replicated state is unchanged since the backup
+/// that `seal` identifies was taken.
 ///
-/// A follower that started from a snapshot does not know when the changes in that snapshot were
-/// made. So this can wrongly return true if the backup lacks one of those changes. Only the leader
-/// notices that case.
+/// A follower that started from a snapshot does not know whether the changes in that snapshot were
+/// made before or after the backup. So this can wrongly return true although the backup lacks one
+/// of them. Only the leader notices that case.
 async fn seems_unchanged(backend: &dyn Backend, seal: Seal, now_ms: u64) -> bool {
     let Ok(directory) = backend.calls().directory().await else { return false };
     let lacks_change = matches!(directory.last_change(), LastChange::At(at) if at > seal.id.index);

@@ -1,6 +1,8 @@
-//! The archive's own thread. It runs the tasks of the [`Archiver`] while this server is the leader
-//! or coordinator, and on every server probes the storage, records lost objects and expires the
-//! cache. It makes no decisions.
+//! The archive's own thread. On the leader or coordinator, it runs the tasks that the [`Archiver`]
+//! state machine requests, and makes no decisions itself.
+//!
+//! On every server, it also tests the archive's storage, records which archived objects are lost,
+//! and removes unused objects from the cache.
 
 use std::convert::Infallible;
 use std::hash::{BuildHasher as _, RandomState};
@@ -240,8 +242,9 @@ fn log(context: &Context, notice: &Notice) {
             "cannot read a kept backup or its object list, so sweeps delete nothing; if this repeats while the storage works, recover its files or delete its seal"
         ),
         Notice::BackupUnchanged(..) => {}
-        // These two notices are logged elsewhere. An unreadable object is logged once a second read
-        // has failed too, and the hand-over to another server was logged at `Notice::Resigning`.
+        // These two notices need no log line here. An unreadable object is logged elsewhere, once a
+        // second read has failed too. `Resigned` means that this server has handed the archive's
+        // work to another one, which was already logged for `Notice::Resigning`.
         Notice::Unreadable(_) | Notice::Resigned => {}
     }
 }

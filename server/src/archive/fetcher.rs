@@ -1,7 +1,8 @@
-//! Fetches and caches objects for all shards. The [`Ledger`] decides what is fetched and kept.
+//! Fetches archived objects from the storage, and keeps one cache of them for all threads that
+//! serve clients (shards). The [`Ledger`] decides what is fetched and what stays cached.
 //!
-//! A fetch runs as a task on the thread that asked for it, which saves two wake-ups of another
-//! thread. The storage does its I/O elsewhere.
+//! A fetch runs as a task on the thread that requested it, which saves two wake-ups of another
+//! thread. The storage's I/O itself does not run on that thread.
 
 use std::net::Ipv4Addr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -60,7 +61,8 @@ impl Fetcher {
         }
     }
 
-    /// The memory of the cached and held objects.
+    /// The memory, in bytes, of the fetched objects: those in the cache, and those kept for a
+    /// request that still needs them.
     pub(crate) fn bytes(&self) -> usize {
         self.lock().ledger.bytes()
     }
@@ -169,11 +171,11 @@ impl Fetcher {
     }
 }
 
-/// The bytes that fetching an object for a read is charged against the rate limit for archived
-/// data.
+/// How many bytes a read is charged, against the rate limit for archived data, for fetching this
+/// object.
 ///
-/// That is far less than for loading the object for a write, which also goes through the log and
-/// causes a later upload.
+/// A write that needs the object is charged far more, because it must load the object back into
+/// memory through the replicated log, and the data must later be uploaded again.
 fn cost(archived: &Archived) -> usize {
     (archived.size() as usize / FETCHED_PER_BYTE).max(MIN_FETCH_COST)
 }

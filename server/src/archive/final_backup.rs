@@ -19,8 +19,8 @@ pub(crate) struct FinalBackup {
 }
 
 impl FinalBackup {
-    /// Whether the server is stopping and may take a final backup. Its backend then keeps running
-    /// after the clients' connections have closed.
+    /// Whether the server is stopping and may take a final backup. If so, its backend, which holds
+    /// the replicated state, keeps running after the clients' connections have closed.
     pub(crate) fn is_planned(&self) -> bool {
         self.is_planned.load(Ordering::Relaxed)
     }
@@ -103,8 +103,9 @@ fn is_alone(backend: &dyn Backend, context: &Context) -> bool {
 }
 
 const OMITTED: &str = "stopping without a final backup, because there are other servers";
-/// How long a stopping server waits for its final backup. The stop timeouts in `packaging` must be
-/// 10 s longer, which leaves time to close connections and to leave the log.
+/// How long a stopping server waits for its final backup. The stop timeouts of the service
+/// definitions in `packaging/` must be 10 s longer, which leaves the server time to close its
+/// connections and to end its participation in the replicated log.
 const TIMEOUT: Duration = Duration::from_secs(30);
 const STALLED_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a stopping coordinator waits for the other gateways to exit, before it gives up its

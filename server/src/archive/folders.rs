@@ -106,9 +106,9 @@ impl<'a> Folders<'a> {
         let needs_backup = !is_rehearsal && (has_backups || self.context.backup_every().is_some());
         let awaits_backup = own.map_or(needs_backup, |seal| seal.old_objects > 0);
 
-        // Leave out the idle time of a folder that must be kept. Every release of `rollcall status`
-        // suggests deleting a folder only if the folder has an idle time, so even old releases then
-        // make no such suggestion.
+        // Leave out the idle time (time since last use) of an archive folder that must not be
+        // deleted. Every release of `rollcall status` suggests deleting a folder only if an idle
+        // time is reported for it, so this keeps even old releases from suggesting that.
         let is_kept = awaits_backup || is_rehearsal || catalog.is_err();
         let described = self.describe(folder, if is_kept { None } else { canary_ms });
         Some(DescribedOld {
@@ -241,9 +241,11 @@ pub(super) async fn log_others(backend: &dyn Backend, context: &Context) -> Infa
     pending().await
 }
 
-/// Whether this server can tell its cluster's folders from those of others. A new folder exists in
-/// the storage before the log records it, and a starting server may not have caught up with the
-/// log.
+/// Whether this server can distinguish its own cluster's folders in the archive's storage from
+/// other clusters'.
+///
+/// At first it may mistake its own for another's: a new folder exists in the storage before the
+/// replicated log records it, and a starting server may not have caught up with the log.
 fn knows_own_folders(backend: &dyn Backend, context: &Context) -> bool {
     let is_current = backend.is_in_contact();
     let database = &backend.state().database;

@@ -30,7 +30,7 @@ pub(crate) struct Loads {
     /// not applied yet.
     window: Semaphore,
     memory: Arc<Memory>,
-    /// The size of the data of the running loads.
+    /// The total data size, in bytes, of the archived objects that are being loaded into memory.
     loading_bytes: AtomicUsize,
 }
 
@@ -123,7 +123,8 @@ impl Loads {
         let mut held = None;
         for pause_ms in PAUSES_MS {
             if held.is_none() && has_space() {
-                // The fetch is not charged, because the caller has already paid for the whole load.
+                // Fetch the object without charging a rate limit. The write that started this load
+                // was already charged for all of it, including the fetch.
                 let (exempt, needed) = (Payer::default(), std::slice::from_ref(&archived));
                 held = Some(self.fetcher.fetch(party, &exempt, needed).await?);
             }
@@ -152,7 +153,8 @@ impl Loads {
         {
             return false;
         }
-        // The semaphore is fair, so the parts keep their order.
+        // Each part waits for the semaphore `window` before it is submitted. That semaphore serves
+        // its waiters in order, so the parts keep their order although several are in flight.
         let submitted = stream::iter(parts).map(|part| self.submit_part(part, bytes));
         submitted.buffered(WINDOW_BYTES / PART_BYTES).all(std::future::ready).await
     }

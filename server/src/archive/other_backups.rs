@@ -51,8 +51,9 @@ impl OtherBackups {
             if seal.id.folder == current || listed.own_folders.contains(&seal.id.folder) {
                 return !context.unchecked_start.get().is_some_and(|start| start.lacks(**seal));
             }
-            // A backup of an earlier incarnation may have data that this one lacks, unless this
-            // cluster was restored from that backup or a later one.
+            // A backup of an earlier cluster incarnation may have data that this cluster lacks.
+            // That is ruled out only if this cluster was restored from that backup, or from a later
+            // one in the same archive folder.
             let old = own.old_folders.iter().find(|old| old.folder == seal.id.folder);
             old.and_then(|old| old.backup_at_ms).is_some_and(|at_ms| seal.id.taken_at_ms <= at_ms)
         };
@@ -69,7 +70,8 @@ impl OtherBackups {
             return std::future::pending().await;
         };
 
-        // Until the cluster has a folder, its own backups cannot be told from those of others.
+        // Wait until this cluster has its own folder in the archive's storage. Before that, its
+        // backups cannot be distinguished from those of other clusters.
         while backend.state().database.archive_probe().is_none() {
             sleep(POLL_INTERVAL).await;
         }
@@ -90,8 +92,8 @@ impl OtherBackups {
         }
     }
 
-    /// The archive folders that this cluster incarnation has written to: the current one, and each
-    /// old one whose backup has this cluster's id.
+    /// The folders in the archive's storage that this cluster incarnation has written to: its
+    /// current folder, and each earlier one that holds a backup with this cluster's id.
     async fn own_folders(
         &self,
         backend: &dyn Backend,

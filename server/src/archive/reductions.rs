@@ -72,12 +72,15 @@ pub(crate) async fn estimate(database: Database, context: &Context) -> Vec<Notic
     notices.await.expect("a panic ends the process")
 }
 
-/// Whether the value that `reduction` announced is in force.
+/// Whether the limit of archived rooms that `reduction` was announced to lower now has the
+/// announced value.
 pub(crate) fn is_in_force(database: &Database, reduction: &Reduction) -> bool {
     database.in_force(reduction) == reduction.to
 }
 
-/// Keeps the estimates current, and logs each announcement and its end.
+/// Watches the announced lower limits of archived rooms, which apply after a delay. It refreshes
+/// the estimates of how much data they would delete, and logs when each announcement begins and
+/// ends.
 pub(super) async fn watch(
     estimates: &Estimates,
     backend: &dyn Backend,
@@ -96,8 +99,9 @@ pub(super) async fn watch(
             continue;
         }
         for reduction in known.iter().filter(|reduction| !reduction.is_among(reductions)) {
-            // The message does not say whether the announcement was cancelled or applied, because
-            // the lower limit may have applied and been raised again between two checks.
+            // The log line only reports that the announcement has ended, and not whether the lower
+            // limit was cancelled or applied. That cannot be known here: between two checks, the
+            // limit may have applied and been raised again.
             tracing::info!(
                 prefix = reduction.prefix(),
                 key = reduction.key(),
@@ -127,7 +131,8 @@ impl Notice {
         }
     }
 
-    /// An element of `announced` in the response to `GET /archive/limits`.
+    /// Describes this announced lower limit as an element of the list `announced` in the response
+    /// to `GET /archive/limits`.
     pub(crate) fn to_json(&self) -> Value {
         let deletes = |Loss { rooms, items, bytes }| json!({ "rooms": rooms, "items": items, "bytes": bytes });
         json!({
@@ -203,7 +208,8 @@ fn counted(count: u64, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
-/// A size in the largest unit of which it has at least ten.
+/// Formats a size in the largest unit that gives a number of at least ten, rounded up. For example,
+/// 5 MiB becomes `5120KiB`.
 fn rounded(bytes: u64) -> String {
     let units = [(1 << 30, "GiB"), (1 << 20, "MiB"), (1 << 10, "KiB")];
     let (unit, name) = units.into_iter().find(|(unit, _)| bytes >= 10 * unit).unwrap_or((1, "B"));

@@ -59,8 +59,8 @@ pub(crate) fn log_lowered(settings: Vec<Lowered>) {
 /// Describes, for the response to `GET /archive`, a room rule that keeps its earlier values to
 /// protect archived data.
 pub(crate) fn to_json(rule: &HeldRule) -> Value {
-    // Unlimited values are left out, because released versions of the command expect every value to
-    // be a number.
+    // Leave out the rule's limits that are set to unlimited. Released versions of the `rollcall`
+    // command read this response, and expect every value to be a number.
     let values = rule.values.iter();
     let values = values.filter_map(|&(key, value)| Some((key.to_owned(), value?.into())));
     let waiting_for: BTreeSet<_> =

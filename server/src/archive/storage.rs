@@ -1,5 +1,5 @@
-//! Requests to the object storage, with their metrics. Tells a damaged object from unreachable
-//! storage.
+//! Sends requests to the archive's object storage, and records their metrics. When a read fails, it
+//! decides whether the object is damaged or the storage is unreachable.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -42,7 +42,8 @@ impl Storage {
         Self { context, backend, access: Mutex::new(None), losses: Losses::new() }
     }
 
-    /// The result of this server's last probe. `None` while the archive is unused.
+    /// The result of this server's last periodic check that the archive's storage is reachable and
+    /// is this cluster's. `None` while the archive is unused.
     pub(crate) fn access(&self) -> Option<Result<(), String>> {
         self.access.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }

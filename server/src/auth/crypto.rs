@@ -1,6 +1,7 @@
 //! Implements the JWT library's cryptography with the `ring` crate.
 //!
-//! It verifies every algorithm that a key can have, and signs with those of `rollcall token`.
+//! It verifies signatures of every algorithm that a configured key can have. It creates signatures
+//! only with the algorithms that the command `rollcall token` uses.
 
 use jsonwebtoken::crypto::{CryptoProvider, JwtSigner, JwtVerifier, KeyUtils};
 use jsonwebtoken::errors::{ErrorKind, Result};
@@ -16,10 +17,11 @@ use ring::signature::{
 };
 use ring::{digest, hmac};
 
-/// Gives the JWT library its cryptography. Every function that loads a key calls this first.
+/// Installs Rollcall's implementation of signatures (a *provider*) in the JWT library, unless one
+/// is installed already. Every function that loads a key calls this first.
 ///
 /// The library has one provider per process. A program that embeds the server keeps the provider
-/// that it has chosen, because it may sign with an algorithm that this one lacks.
+/// that it has chosen, because that program may sign with an algorithm that Rollcall's lacks.
 pub fn install_jwt_provider() {
     if CryptoProvider::try_get_default().is_none() {
         // This fails only if another thread has just installed a provider.
@@ -129,8 +131,9 @@ fn key_pair(pkcs8: &[u8], algorithm: Algorithm) -> Result<EcdsaKeyPair> {
         return Err(ErrorKind::UnsupportedAlgorithm.into());
     }
 
-    // The public point is computed here, because a private key may omit it, as Java's exports do,
-    // and ring cannot derive it.
+    // Compute the public key (a curve point) from the private key. The `ring` crate needs both and
+    // cannot derive one from the other, and a private key file may omit the public key, as those
+    // exported by Java do.
     let secret = p256::SecretKey::from_pkcs8_der(pkcs8).map_err(|_| ErrorKind::InvalidEcdsaKey)?;
     let point = secret.public_key().to_sec1_point(false);
 

@@ -75,7 +75,8 @@ impl SigningSecret {
         super::keys::Secret::read(file).map(Self).map_err(io::Error::other)
     }
 
-    /// A warning if the file is valid but probably not what its author intended.
+    /// A warning if the secret's file is valid, but its content is probably not what its author
+    /// intended.
     #[must_use]
     pub const fn warning(&self) -> Option<&str> {
         self.0.warning

@@ -22,8 +22,9 @@ pub(super) struct Verifier {
 }
 
 impl Verifier {
-    /// Whether connections authenticated with this key may stay open. While a newly configured JWKS
-    /// URL is being fetched for the first time, this is true for every key.
+    /// Whether the key with this fingerprint is still configured, so that the connections that it
+    /// authenticated may stay open. While a newly configured JWKS URL is being fetched for the
+    /// first time, its keys are unknown, and this is true for every key.
     pub(super) fn trusts(&self, fingerprint: &Digest) -> bool {
         let has = |keys: &[Key]| keys.iter().any(|key| key.fingerprint == *fingerprint);
         let is_remote =

@@ -51,8 +51,8 @@ impl KeySet {
         if text.lines().any(|line| line.starts_with("-----BEGIN")) {
             return Self::collect(pem::keys(&text));
         }
-        // Read the key file again without altering its text, so that parse errors have the right
-        // line numbers.
+        // The file is not PEM, so parse it as JSON. The PEM reader above may have altered the text,
+        // so read the file again to get the right line numbers in parse errors.
         let text = rollcall_io::read_text(file).map_err(|error| error.to_string())?;
         Self::collect(json_keys(&text)?)
     }
@@ -159,8 +159,9 @@ impl Key {
         let key = DecodingKey::from_jwk(jwk).map_err(|_| INVALID)?;
         let algorithm = algorithm.ok_or("uses an unsupported algorithm")?;
         let fingerprint = match &jwk.algorithm {
-            // A secret has the same fingerprint as in `secret_file`. Otherwise moving it between
-            // that setting and `keys` would disconnect its clients.
+            // Give a shared secret in a JWK the fingerprint that it would have in `secret_file`.
+            // Connections stay open only while their key's fingerprint is configured, so moving the
+            // secret between `secret_file` and `keys` would otherwise disconnect its clients.
             AlgorithmParameters::OctetKey(_) => {
                 sha256(key.try_get_as_bytes().map_err(|_| INVALID)?)
             }

@@ -56,8 +56,8 @@ pub(super) struct Claimed {
 }
 
 impl Claimed {
-    /// Parses permissions. In a list, an integer stands for its digits, and an invalid entry grants
-    /// nothing.
+    /// Parses the permissions in a token's claim. An integer in a permission's list is read as a
+    /// string, so `42` means `"42"`. An invalid list entry is left out, and grants nothing.
     pub(super) fn from_json(claim: &Value) -> Result<Self, String> {
         let (mut claim, mut ignored) = (claim.clone(), None);
         for (permission, value) in claim.as_object_mut().into_iter().flatten() {
@@ -139,8 +139,8 @@ fn normalize_groups(groups: &mut Value, ignored: &mut Option<String>) -> Result<
     Ok(())
 }
 
-/// Removes the invalid entries of a permission's list, and describes the token's first one in
-/// `ignored`.
+/// Removes the invalid entries from a permission's list. The first one is described in `ignored`,
+/// unless `ignored` already describes an entry from another of the token's lists.
 fn normalize_list(permission: &str, list: &mut Value, ignored: &mut Option<String>) {
     let Value::Array(entries) = list else { return };
     entries.retain_mut(|entry| {
@@ -190,8 +190,8 @@ pub(crate) struct Permissions {
     pub(crate) publish: Vec<String>,
     /// Patterns for the token subjects that this token may send notifications to.
     pub(crate) publish_users: Vec<String>,
-    /// Rooms that the token's holder may join and read, including those of `groups`. Nested rooms
-    /// are not included.
+    /// Rooms that the token's holder may join and read, including the rooms in the token's
+    /// `room_groups` (the field `groups`). Listing a room does not grant its nested rooms.
     pub(crate) rooms: Option<BTreeSet<RoomName>>,
     groups: Vec<RoomGroup>,
     revoke: bool,
@@ -199,17 +199,17 @@ pub(crate) struct Permissions {
     /// general `revoke` permission.
     revoke_users: Vec<String>,
     pub(crate) metrics: bool,
-    /// Patterns for the rooms in which a member may send any message, whatever the rule's
-    /// `members_send`.
+    /// Patterns for the rooms in which the token's holder, as a member, may send any message, even
+    /// if the room rule's setting `members_send` would forbid it.
     send: Vec<String>,
-    /// Patterns for the rooms in which a member may change its own messages, whatever the rule's
-    /// `members_edit`.
+    /// Patterns for the rooms in which the token's holder, as a member, may change its own
+    /// messages, even if the room rule's setting `members_edit` would forbid it.
     edit: Vec<String>,
     /// Patterns for the rooms in which a member may react. If the token omits this, a member may
     /// react wherever it may send stored messages.
     react: Option<Vec<String>>,
-    /// Room patterns, each with patterns for the keys that a member may write, whatever the rule's
-    /// `members_write`.
+    /// Room patterns, each with patterns for the state keys that the token's holder may write as a
+    /// member, even if the room rule's setting `members_write` would forbid it.
     write: Vec<(String, Vec<String>)>,
     /// Describes the first list entry of the token that was invalid and therefore left out.
     pub(super) ignored: Option<String>,
@@ -321,8 +321,8 @@ impl Permissions {
             || self.groups_of(room).any(|it| it.edit == Some(true))
     }
 
-    /// Whether the `react` permission covers a room, or `None` if both the token and the room's
-    /// groups omit it.
+    /// Whether the token's `react` permission covers a room. `None` if `react` is set neither at
+    /// the token's top level nor in an element of its `room_groups` that lists the room.
     pub(crate) fn may_react(&self, subject: &str, room: &str) -> Option<bool> {
         let by_pattern = self.react.as_ref().map(|patterns| matches_any(patterns, subject, room));
         self.groups_of(room).filter_map(|it| it.react).chain(by_pattern).reduce(|a, b| a || b)
@@ -340,8 +340,8 @@ impl Permissions {
         self.groups.iter().filter(move |group| group.contains(room))
     }
 
-    /// The permissions in the form sent to clients in the `Welcome` message. A room that is in a
-    /// group is not repeated in `rooms`.
+    /// The permissions in the form sent to clients in the `Welcome` message. A room that is listed
+    /// in `room_groups` is not repeated in `rooms`.
     pub(crate) fn to_wire(&self) -> wire::Rights {
         let grouped: BTreeSet<_> = self.groups.iter().flat_map(RoomGroup::rooms).collect();
         let ungrouped = |rooms: &BTreeSet<RoomName>| -> Vec<String> {

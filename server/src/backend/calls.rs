@@ -1,6 +1,8 @@
-//! The channel for sessionless writes between any thread and the owner of the replicated state.
+//! The channel on which any thread sends *calls*, the writes that belong to no client session, to
+//! the task that owns the replicated state.
 //!
-//! Retries, deduplication and deadlines belong to the state machine.
+//! The channel only carries them. That task's state machine retries them, deduplicates them and
+//! enforces their deadlines.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher as _, RandomState};
@@ -44,14 +46,16 @@ pub(crate) enum ArchiveRole {
 /// The replicated webhook state as applied on this server, and whether this server is the sender.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct WebhookView {
-    /// Whether this server delivers the webhooks and the outbox's calls. No server does so in a
-    /// cluster that was restored only as a test (a rehearsal).
+    /// Whether this server delivers the webhooks, and submits the writes that applications queue in
+    /// the PostgreSQL outbox. No server does so in a cluster that was restored only as a test (a
+    /// rehearsal).
     pub(crate) is_sender: bool,
     pub(crate) is_rehearsal: bool,
     pub(crate) webhooks: Webhooks,
 }
 
-/// The node's end of the channel for sessionless writes.
+/// The receiving end of the channel for sessionless writes. It belongs to the task that owns the
+/// replicated state.
 pub(crate) struct CallPort {
     requests: mpsc::Receiver<Request>,
     /// The request that woke the backend's task and has not been processed yet.
@@ -195,8 +199,8 @@ impl Calls {
         Ok(())
     }
 
-    /// A copy of the whole applied state. Unlike the published state, it includes the sessions and
-    /// idempotency keys.
+    /// A copy of the whole applied state. Unlike the copy that `Backend::state` shares with other
+    /// threads for reads, it includes the sessions and idempotency keys.
     pub(crate) async fn directory(&self) -> Result<Directory, Refused> {
         let (reply, directory) = oneshot::channel();
         self.requests.send(Request::Directory(reply)).await.map_err(|_| Refused::NoQuorum)?;
@@ -257,7 +261,8 @@ impl CallPort {
         }
     }
 
-    /// Publishes the applied state to waiting readers, the webhook sender and the archiver.
+    /// Sends a copy of the applied state to each waiting caller of `Calls::directory`. Also updates
+    /// what the webhook and archive tasks watch: the webhook state and this server's roles.
     pub(super) fn publish(&mut self, directory: &Directory, is_sender: bool) {
         for reader in self.readers.drain(..) {
             // Sending fails only if the client that requested the read has disconnected.

@@ -1,4 +1,5 @@
-//! Submits a gateway's calls to the log store (R45).
+//! Submits a gateway's *calls*, the writes that belong to no client session, to the log store (R45
+//! of docs/internals/replication.md).
 
 use rollcall_shared::time::Instant;
 
@@ -10,15 +11,18 @@ use crate::caller::Attempt;
 use crate::command::{Call, CallId, Called, Command, Token};
 
 impl Gateway {
-    /// Starts a call. All ids must name the same process and have increasing numbers.
+    /// Starts a call: a write that belongs to no client session. Every `id` passed to this gateway
+    /// must have the same `origin`, which identifies the process, and a higher number than the
+    /// previous one.
     pub fn call(&mut self, now: Instant, id: CallId, call: Call, token: Option<Token>) {
         self.now = now;
         self.caller.push(now, id, call, token);
         self.flush_calls();
     }
 
-    /// The next result of a call. Drain it after [`Self::poll_output`]; every call gets one within
-    /// 3 seconds, or within `cutoff` if the log store is slow (G6).
+    /// The next result of a call (a write without a session). Drain these results after
+    /// [`Self::poll_output`]. Every call gets one within 3 seconds or, if the log store is slow but
+    /// makes progress, within `Config::cutoff` (G6).
     pub fn poll_called(&mut self) -> Option<(CallId, Result<Called, Refused>)> {
         let answer = self.caller.poll_answer()?;
         if matches!(answer.1, Err(Refused::NoQuorum | Refused::OutcomeUnknown)) {
@@ -50,8 +54,8 @@ impl Gateway {
         });
     }
 
-    /// Submits pending calls and drops the queued attempts of those that timed out, so that they
-    /// cannot pile up behind a slow log store.
+    /// Queues the pending calls (writes without a session) for the log store, and removes from that
+    /// queue the calls that have timed out, so that they cannot pile up behind a slow store.
     pub(super) fn expire_calls(&mut self) {
         self.flush_calls();
         self.queue.retain_calls(|id| self.caller.is_pending(id));

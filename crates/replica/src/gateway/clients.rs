@@ -131,9 +131,9 @@ impl Gateway {
         }
     }
 
-    /// Checks the standby connections of the clients that were connected to a departed gateway. A
-    /// check multiplies a connection's heartbeats, so checking those of all clients would overload
-    /// the remaining gateways.
+    /// Checks whether the standby connections to this gateway are alive, but only for the clients
+    /// that were also connected to the departed `gateway`. A check multiplies a connection's
+    /// heartbeats, so checking all clients would overload the remaining gateways.
     fn check_standby_of(&mut self, gateway: Position) {
         for (link, known) in self.links.each() {
             if self.state.directory.attached(&known.identity.0).contains(&gateway) {
@@ -180,8 +180,9 @@ impl Gateway {
         self.queue.push(Step::Command(command), waiter);
     }
 
-    /// Queues a command with the current time, if needed, so that the webhook events of the next
-    /// operation get that time. Used before operations that have no timestamp (R46).
+    /// Queues a command that writes the current time to the log, if webhook events need a time and
+    /// the log's last one differs. Call it before queuing an operation that has no timestamp of its
+    /// own, so that the operation's webhook events get the current time (R46).
     pub(super) fn queue_date(&mut self) {
         if let Some(command) = self.state.directory.date_command(self.clock.expiry_ms()) {
             self.queue.push(Step::Command(command), Waiter::None);

@@ -51,7 +51,8 @@ impl Gateway {
         self.compare_clocks();
     }
 
-    /// The agreed time. It is used for timestamps and expiry, never for timeouts.
+    /// The *agreed time*: the wall-clock time as estimated from the gateways' clocks together. It
+    /// is used for timestamps and for the expiry of data, never for timeouts.
     #[must_use]
     pub const fn clock(&self) -> &Clock {
         &self.clock
@@ -151,9 +152,11 @@ impl Gateway {
         }
     }
 
-    /// Whether this gateway's clock may be ahead, because at `now_ms` an expiry is over a minute
-    /// overdue, or the archive has objects and its last sweep began over a minute ago. The other
-    /// explanation is that all gateways were down.
+    /// Whether this gateway's clock, which reads `now_ms`, may be ahead of the real time.
+    ///
+    /// There are two signs of that: some data should have expired over a minute ago, or the archive
+    /// has objects and its last sweep for unused ones began over a minute ago. Either sign can also
+    /// mean that the clock is right and all gateways were down.
     fn may_be_ahead(&self, now_ms: u64) -> bool {
         let directory = &self.state.directory;
         let archive = directory.database().archive_status();
@@ -172,8 +175,9 @@ impl Gateway {
 
 /// How often an unchanged reading is repeated. Each one is a write to the log store.
 const REPORT_INTERVAL: Duration = Duration::from_secs(300);
-/// How long a gateway that starts alone and finds overdue data waits before it expires anything.
-/// Its clock may be ahead, and a second gateway that starts meanwhile can reveal that.
+/// How long a gateway that starts alone, and finds data past its expiry time, waits before it
+/// expires anything. The data may only seem that old because the gateway's clock is ahead, which
+/// the clock of a second gateway that starts meanwhile can reveal.
 const WITNESS_TIMEOUT: Duration = Duration::from_secs(60);
 const OVERDUE_MS: u64 = 60_000;
 /// The greatest age of a reading that is used.

@@ -1,10 +1,10 @@
-//! The coordinator role: one gateway expires sessions that have no connection, replicates its
-//! settings, and decides how far the log is trimmed.
+//! The coordinator role: one gateway expires sessions that have no connection, writes its own
+//! settings to the log for all gateways to use, and decides how far the log is trimmed.
 //!
-//! The coordinator is the longest-standing gateway in the cluster, unless that one resigned for
-//! lack of archive storage. A second or lagging coordinator is harmless, because its actions go
-//! through the log. Each expiry also names the session and its last known connection, so an
-//! outdated expiry is ignored.
+//! The coordinator is the longest-standing gateway in the cluster, unless that one has given up the
+//! role for lack of archive storage. It is harmless if two gateways act as coordinator at once, or
+//! if one acts on an outdated state, because their actions take effect only through the log. Each
+//! expiry also names the session and its last known connection, so an outdated expiry is ignored.
 
 use std::time::Duration;
 
@@ -89,8 +89,9 @@ impl Gateway {
         }
     }
 
-    /// Queues the due format, settings and retention commands, and requests a log trim if one is
-    /// due.
+    /// Queues the commands that are due to switch the log's format, to replicate this gateway's
+    /// settings and to remove expired data. Also requests the deletion of old log entries (a trim)
+    /// if that is due.
     fn maintain(&mut self) {
         let directory = &self.state.directory;
         let format = self.allowed_format();

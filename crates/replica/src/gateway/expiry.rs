@@ -1,8 +1,9 @@
-//! Runs the expiry timers on a gateway (G8).
+//! Runs the timers that expire sessions without a connection, on a gateway (rule G8).
 //!
-//! Only the coordinator appends expiries, but every gateway runs the timers, so that a new
-//! coordinator continues with the same deadlines. `sessions::timers` decides when they fire, and
-//! defines *incident* and *crowd*.
+//! Only the coordinator appends expiries to the log, but every gateway runs the timers, so that a
+//! new coordinator continues with the same deadlines. `sessions::timers` decides when they fire. As
+//! defined there, an *incident* is an event that disconnects many sessions at once, such as a
+//! gateway's crash, and those sessions are its *crowd*.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -72,7 +73,8 @@ impl Expiry {
         *self = Self { timers: std::mem::take(&mut self.timers), ..Self::default() };
     }
 
-    /// Handles a batch or an advisory, which shows that a gateway still works.
+    /// Records that `gateway` still works, because a batch of operations or an advisory (a status
+    /// announcement) has arrived from it.
     pub(super) fn handle_heard(&mut self, gateway: Position) {
         self.heard.insert(gateway);
         self.returns.remove(&gateway);
@@ -147,8 +149,9 @@ impl Expiry {
             None => takeover,
         };
 
-        // The client may have reconnected elsewhere, and lost that connection too, before its
-        // crashed gateway's lease ended. The session then counts as having resumed once.
+        // Before the lease of its crashed gateway ended, the client may have reconnected to another
+        // gateway and lost that connection too. Its timer then gets the cause `Resumed`, which
+        // omits the extra wait for clients that have not noticed the crash yet.
         let has_left = |gateway: &Position| self.returned_at(*gateway, client).is_some();
         let has_resumed = !gateways.is_empty() && gateways.iter().all(has_left);
         let cause = if has_resumed { Cause::Resumed(incident) } else { Cause::Incident(incident) };
@@ -260,7 +263,7 @@ impl Gateway {
 /// How often a gateway that is not the coordinator checks an overdue session again. It expires the
 /// session if it has become the coordinator meanwhile.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// The maximum number of sessions expired in one round.
+/// The maximum number of sessions that are expired before other input is handled.
 const EXPIRED_AT_ONCE: usize = 1_000;
 /// The number of sessions scanned before other input is handled.
 const SCANNED_AT_ONCE: usize = 4_096;

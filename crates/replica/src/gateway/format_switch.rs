@@ -1,8 +1,11 @@
-//! Decides when the log may switch to a newer format, which stops every gateway of an older release
-//! (G18). A log that is too old to take requests switches without a wait (G19).
+//! Decides when the log may switch to a newer format. The switch stops every gateway of an older
+//! release, so it waits while one may still run or return (G18). A log whose format is too old to
+//! accept requests switches without that wait (G19).
 //!
-//! Each gateway keeps the [`Memberships`] while the log's format is not its newest, and merges them
-//! with a record in the store. The driver runs those [`Task`]s, one at a time.
+//! Until the log has the newest format that a gateway supports, that gateway keeps a list of the
+//! current and recent gateways ([`Memberships`]), and merges it with a shared record in the log
+//! store. The driver, which does the gateway's I/O, runs these store operations ([`Task`]s) one at
+//! a time.
 
 use std::time::Duration;
 
@@ -41,9 +44,9 @@ pub(super) struct FormatSwitch {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Running {
     Sync,
-    /// A task other than `Task::Sync`, or one that began before a snapshot was installed. Its
-    /// result is merged, but does not prove that this gateway knows all that the other gateways
-    /// have recorded.
+    /// A log store operation other than `Task::Sync`, or one that began before a snapshot was
+    /// installed. The gateways that it returns are added to this gateway's list of recent gateways,
+    /// but that list may still lack some that other gateways have recorded.
     Other,
 }
 
@@ -69,7 +72,8 @@ pub struct Wait {
     pub format: Format,
     /// The running and departed gateways that may not support the newest format.
     pub gateways: Vec<Awaited>,
-    /// The time from which the remaining waits in `gateways` count.
+    /// When the remaining waits in `gateways` were computed. Each is how much longer, from this
+    /// time, the format switch waits for a departed gateway to return.
     pub as_of: Instant,
     /// Whether this gateway has merged the log store's record of recent gateways with its own list.
     /// If not, the format switch waits for that too.
@@ -100,7 +104,8 @@ impl FormatSwitch {
 }
 
 impl Gateway {
-    /// Declares that an older gateway last used this one's data directory.
+    /// Declares that a gateway of an older release, `predecessor`, was the last to use this
+    /// gateway's data directory.
     pub const fn set_predecessor(&mut self, predecessor: Predecessor) {
         self.format_switch.predecessor = Some(predecessor);
     }
@@ -158,8 +163,9 @@ impl Gateway {
         if switch.running.take() == Some(Running::Sync) {
             switch.is_synced = result.is_some();
         }
-        // Deduct the elapsed time from this gateway's own waits for departed gateways first. After
-        // the merge, it would be deducted from the merged waits too.
+        // Each list of recent gateways holds how much longer a departed gateway may return. Deduct
+        // the elapsed time from this gateway's own list before merging the task's result into it.
+        // Done afterwards, the deduction would wrongly shorten the result's waits too.
         switch.age(self.now);
         if let Some(memberships) = result {
             switch.memberships.merge(memberships);
@@ -181,8 +187,8 @@ impl Gateway {
         std::mem::take(&mut self.format_switch.is_changed)
     }
 
-    /// What the switch waits for. `None` if the log has the newest format, or before this gateway
-    /// has caught up.
+    /// What the log's switch to the newest format is waiting for. `None` if the log already has
+    /// that format, or until this gateway has read its own join from the log.
     #[must_use]
     pub fn format_wait(&self) -> Option<Wait> {
         let switch = &self.format_switch;

@@ -1,18 +1,20 @@
-//! Carries a gateway's configured rules, and the coordinator's rule commands, to the log.
+//! Appends two things to the log: each gateway's report of the room rules in its configuration, and
+//! the coordinator's commands that set the cluster's room rules from those reports.
 
 use super::Gateway;
 use crate::archive::{ConfiguredRules, Lowered, RuleStep, ServerId};
 
 impl Gateway {
-    /// Sets this gateway's configured room rules. They replace [`super::Config::messages`].
+    /// Sets the room rules from this gateway's configuration. The message retention limits of the
+    /// top-level rule replace those in [`super::Config::messages`].
     pub fn set_rules(&mut self, rules: impl Into<ConfiguredRules>) {
         let rules = rules.into();
         self.config.messages = rules.top().message_bounds();
         self.rules.set(rules);
     }
 
-    /// The retention limits of archived rooms that this gateway has lowered as coordinator since
-    /// the last call. The driver writes them to the server logs.
+    /// Takes the retention limits of archived rooms that this gateway, as coordinator, has lowered
+    /// since this method was last called. The caller writes them to the server logs.
     pub fn take_lowered(&mut self) -> Vec<Lowered> {
         self.rules.take_lowered(self.state.directory.database())
     }

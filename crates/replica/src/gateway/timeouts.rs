@@ -50,7 +50,8 @@ impl Gateway {
         self.store_progress.committed_at.max(self.store_progress.read_at)
     }
 
-    /// Whether a write, a call or a session request has timed out in the last few seconds.
+    /// Whether a write, with or without a session, or a connection's request for its session has
+    /// timed out in the last few seconds.
     #[must_use]
     pub fn has_write_timeouts(&self) -> bool {
         self.store_progress.write_failed_at.is_some_and(|at| self.now.since(at) < REPORTED_FOR)

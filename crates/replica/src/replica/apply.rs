@@ -54,9 +54,11 @@ impl Replica {
                 self.compactor.handle_first_command(self.now);
             }
 
-            // Take no snapshot until the cluster is in use, because a server with an empty disk may
-            // still need the log's bootstrap entry, INIT (R26). After a large restore, the first
-            // snapshot is due as soon as the cluster is in use.
+            // Take no snapshot until the cluster is *in use*, which means that it has applied a
+            // command other than those that load a backup. A snapshot compacts the log, and until
+            // then a server with an empty disk may still need the log's bootstrap entry, INIT
+            // (R26). After a large restore, the first snapshot is due as soon as the cluster is in
+            // use.
             if is_in_use && self.compactor.take_point(next) {
                 due_snapshot = Some((next, self.directory.clone()));
             }
@@ -84,7 +86,8 @@ impl Replica {
                 let Outcome::Opened(opened) = outcome else { return };
 
                 self.opened(index, &identity, opened);
-                // The client's other connections also keep the session alive (R29).
+                // Request the session for this client's connections to this server that have none
+                // yet. The leader then counts them too as keeping the session alive (R29).
                 if self.live_generation(&identity).is_some() {
                     for link in self.links.with(&identity, LinkSession::Without) {
                         self.request_session(link);
@@ -133,8 +136,9 @@ impl Replica {
                 let outcome = self.change(index, Command::Expire { client, generation });
 
                 let (Outcome::Expired(true), Some(identity)) = (outcome, identity) else { return };
-                // Only a partitioned server can still have connections of an expired session. It
-                // closes them anyway once it has had no leader contact for `cutoff` (R34).
+                // End this server's connections of the expired session. It can have any only if it
+                // was partitioned from the leader. In that case it also closes them by itself, once
+                // it has had no leader contact for the timeout `Timings::cutoff` (R34).
                 for link in self.links.with(&identity, LinkSession::Live(generation)) {
                     self.outputs.push_back(Output::Client(ClientOutput::SessionEnded { link }));
                 }
@@ -227,6 +231,7 @@ impl Replica {
     }
 }
 
-/// The cost of applying one backup chunk, as the equivalent number of ordinary log entries.
-/// A chunk holds many items, so a restore would otherwise make rounds long and delay heartbeats.
+/// How many ordinary log entries one chunk of a restored backup counts as, toward the limit on
+/// entries applied before other input is handled. A chunk holds many items, so counting it as one
+/// entry would let a restore delay heartbeats.
 const LOAD_COST: u64 = 64;

@@ -1,4 +1,5 @@
-//! Forwards calls to the leader and appends them to the log (R45).
+//! Forwards *calls*, the writes that belong to no client session, to the leader, and appends them
+//! to the log there (R45 of docs/internals/replication.md).
 
 use rollcall_shared::time::Instant;
 
@@ -10,15 +11,17 @@ use crate::sessions::message::{SessionBody, SessionMessage};
 use crate::{Directory, Refused};
 
 impl Replica {
-    /// Starts a call. All ids must name the same process and have increasing numbers.
+    /// Starts a call: a write that belongs to no client session. Every `id` passed to this replica
+    /// must have the same `origin`, which identifies the process, and a higher number than the
+    /// previous one.
     pub fn call(&mut self, now: Instant, id: CallId, call: Call, token: Option<Token>) {
         self.now = now;
         self.caller.push(now, id, call, token);
         self.flush_calls();
     }
 
-    /// The next result of a call. Drain it after [`Self::poll_output`]; every call gets one within
-    /// 3 seconds.
+    /// The next result of a call (a write without a session). Drain these results after
+    /// [`Self::poll_output`]. Every call gets one within 3 seconds.
     pub fn poll_called(&mut self) -> Option<(CallId, Result<Called, Refused>)> {
         self.caller.poll_answer()
     }
@@ -48,7 +51,8 @@ impl Replica {
     }
 }
 
-/// Appends a call attempt to the log, with the agreed time.
+/// Appends one attempt of a call (a write without a session) to the log. Its timestamp is the
+/// wall-clock time as estimated from the servers' clocks together.
 pub(super) fn propose(
     consensus: &mut Consensus,
     now: Instant,

@@ -210,8 +210,8 @@ impl Replica {
     /// (R32).
     pub(super) fn follow(&mut self, leader: NodeId, link: PeerLink, epoch: Epoch) {
         if !self.consensus.is_member(self.consensus.me()) {
-            // A non-member replicates the log but serves no clients, since the leader tracks only
-            // members (R31).
+            // A server that is not a member of the cluster replicates the log but serves no
+            // clients, because the leader tracks the client connections of members only (R31).
             return;
         }
         self.timers.handle_following();
@@ -230,8 +230,9 @@ impl Replica {
     pub(super) fn handle_from_leader(&mut self, following: Following, body: SessionBody) {
         match body {
             SessionBody::Attached { link, session } => {
-                // This response answers the list of client connections that this server sent. It
-                // proves that the leader was reachable no earlier than when that list was sent.
+                // This server sent the leader its list of client connections at `following.since`.
+                // This response came later, so it proves contact with the leader at that time or
+                // after it.
                 self.last_contact = self.last_contact.max(following.since);
                 self.handle_attached(link, session);
             }
@@ -342,8 +343,8 @@ impl Replica {
         self.refuse(link, request, if attempts > 0 { Refused::OutcomeUnknown } else { why });
     }
 
-    /// Tells clients to move to another server, once per outage, after `cutoff` without contact
-    /// with a leader (R34).
+    /// Sends this server's clients to other servers once it has had no contact with a leader for
+    /// the timeout `Timings::cutoff` (R34). This happens once per outage.
     pub(super) fn cut_off_clients(&mut self) {
         let config = self.consensus.config();
         let alone = config.members.ids().eq([config.me]);
@@ -360,7 +361,8 @@ impl Replica {
         }
     }
 
-    /// The generation of the client's live session, if it belongs to this principal.
+    /// The generation of the client's live session, if that session belongs to this principal. The
+    /// generation is a number that distinguishes successive sessions with the same client id.
     pub(super) fn live_generation(&self, (client, principal): &Identity) -> Option<Generation> {
         let (generation, owner) = self.directory.live_session(client)?;
         (owner == principal).then_some(generation)

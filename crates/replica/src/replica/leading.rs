@@ -1,5 +1,6 @@
-//! The leader's session duties: attaching, expiring, and accepting writes forwarded by other
-//! servers (R30–R33).
+//! The leader's session duties: giving client connections their sessions (*attaching*), expiring
+//! sessions, and accepting writes that other servers forward (R30–R33 of
+//! docs/internals/replication.md).
 
 use std::time::Duration;
 
@@ -94,9 +95,10 @@ impl Replica {
         }
         self.propose_rules();
 
-        // A new cluster's leader accepted no writes until all servers had joined (R26). Mark the
-        // cluster as in use at once, so that losing a server before the first client request is no
-        // different from losing one after it.
+        // A new cluster needs all of its servers, and not only a quorum, before its leader accepts
+        // the first write (R26). That rule ends with the first applied command. So append `Begin`
+        // at once, instead of waiting for a client's request. Losing a server before the first
+        // request is then no different from losing one after it.
         if self.directory.applied() == Index(0) {
             let _ = self.consensus.propose(self.now, Command::Begin);
         }
@@ -174,8 +176,9 @@ impl Replica {
         }
     }
 
-    /// Handles a closed peer connection: detaches that server's clients and starts timers for
-    /// sessions left unattached (R31).
+    /// Handles the close of the peer connection to server `node`. The leader stops counting that
+    /// server's client connections, and starts the expiry timer of each session that has no
+    /// connection to another server (R31).
     pub(super) fn server_lost(&mut self, node: NodeId, link: PeerLink) {
         self.following.take_if(|following| (following.leader, following.link) == (node, link));
         self.suspect_clients_of(node);
@@ -273,8 +276,9 @@ impl Replica {
         self.consensus.propose(self.now, command)
     }
 
-    /// Appends a command with the current time, if needed, so that the webhook events of the next
-    /// command get that time. Used before commands that have no timestamp (R46).
+    /// Appends a command that writes the current time to the log, if webhook events need a time and
+    /// the log's last one differs. Call it before appending a command that has no timestamp of its
+    /// own, so that the webhook events of that command get the current time (R46).
     fn propose_date(&mut self) -> Result<(), Rejected> {
         let expiry_ms = self.clock().expiry_ms();
         let Some(command) = self.directory.date_command(expiry_ms) else { return Ok(()) };
@@ -360,7 +364,9 @@ impl Replica {
         }
     }
 
-    /// Handles the result of the `Open` command at `index`.
+    /// Handles the result of the `Open` command at `index`, which opens a client's session. The
+    /// leader answers the connection that waits for it, and starts the session's expiry timer if
+    /// the client has no connection any more.
     pub(super) fn opened(&mut self, index: Index, identity: &Identity, opened: Opened) {
         let live = matches!(opened, Opened::Live { .. });
         let Some(leading) = &mut self.leading else { return };

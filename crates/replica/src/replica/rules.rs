@@ -1,4 +1,5 @@
-//! Carries a member's configured rules to the leader, and the leader's rule commands to the log.
+//! Reports the room rules in this server's configuration to the leader. On the leader, appends
+//! those reports to the log, and the commands that set the cluster's room rules from them.
 
 use std::time::Duration;
 
@@ -11,7 +12,8 @@ use crate::consensus::ids::Index;
 use crate::sessions::message::SessionBody;
 
 impl Replica {
-    /// Sets this server's configured room rules. They replace [`super::Config::messages`].
+    /// Sets the room rules from this server's configuration. The message retention limits of the
+    /// top-level rule replace those in [`super::Config::messages`].
     pub fn set_rules(&mut self, rules: impl Into<ConfiguredRules>) {
         let rules = rules.into();
         self.messages = rules.top().message_bounds();
@@ -19,8 +21,8 @@ impl Replica {
         self.next_maintenance = self.now;
     }
 
-    /// The retention limits of archived rooms that this server has lowered as leader since the last
-    /// call. The driver writes them to the server logs.
+    /// Takes the retention limits of archived rooms that this server, as leader, has lowered since
+    /// this method was last called. The caller writes them to the server logs.
     pub fn take_lowered(&mut self) -> Vec<Lowered> {
         self.rules.take_lowered(self.directory.database())
     }
@@ -81,8 +83,9 @@ impl Replica {
         self.may_decide() && !self.is_behind()
     }
 
-    /// Whether this server may report its rules now. In a new cluster it waits for the first
-    /// command, because the leader's settings must come first (R26).
+    /// Whether this server may report its configured room rules to the leader now. In a new cluster
+    /// it waits until a first command is applied, because the commands with the leader's settings
+    /// must precede all others in the log (R26).
     fn may_report(&self) -> bool {
         (self.following.is_some() || self.may_decide())
             && self.directory.applied() > Index(0)

@@ -12,8 +12,8 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Advisory {
-    /// The longest heartbeat interval of a connection with a session, in seconds. Zero if all use
-    /// the server's own.
+    /// The longest heartbeat interval among this server's client connections that have a session,
+    /// in seconds. Zero if all of them use the server's default interval.
     pub heartbeat_s: u32,
     /// Whether the server is closing its client connections, because it stops or is cut off.
     pub is_closing: bool,
@@ -31,7 +31,8 @@ pub struct Advisory {
 }
 
 impl Advisory {
-    /// How often a server repeats an advisory that announces anything.
+    /// How often a server repeats its advisory, as long as it has something to announce, such as
+    /// clients with slow heartbeats.
     pub const INTERVAL: Duration = Duration::from_secs(5);
     /// How long an advisory stays valid after it arrives. That is three intervals, so it stays
     /// valid if one repetition is lost.

@@ -1,7 +1,8 @@
-//! The leader's session tracking: which servers keep each session alive, how long an unattached
-//! session lasts, and which connections still wait for a session (R30–R33).
+//! The leader's session tracking: which servers have a connection of each session, how long a
+//! session without a connection lasts, and which connections still wait for a session (R30–R33 of
+//! docs/internals/replication.md).
 //!
-//! The replica decides what to append to the log.
+//! This module only keeps the records. `Replica` decides what to append to the log.
 
 mod waiting;
 
@@ -36,7 +37,8 @@ pub(crate) struct Attached {
     /// the leader does not know about (R31).
     quiet_since: Option<Instant>,
     servers: BTreeMap<Identity, BTreeSet<NodeId>>,
-    /// The session requests that wait to be answered, in order. The keys have no other meaning.
+    /// The connections' requests for their sessions that wait to be answered. The `i64` keys only
+    /// keep them in order.
     pending: Waiting<i64, (NodeId, Identity), PendingAttach>,
     opening: Waiting<Index, (NodeId, Identity), PendingAttach>,
 }
@@ -145,8 +147,11 @@ impl Attached {
         self.servers.contains_key(identity)
     }
 
-    /// The deadline of a session that loses its last connection at `now`. It has no extra delay if
-    /// every server has reported its connections.
+    /// When a session that loses its last connection at `now` expires: after the grace period, plus
+    /// `cutoff_wait` if the client may still have a connection that the leader does not know about.
+    ///
+    /// That is ruled out if every server has reported its client connections (`all_reported`), or
+    /// once `cutoff_wait` has passed since `quiet_since`.
     pub(crate) fn deadline(&self, now: Instant, all_reported: bool) -> Instant {
         let Waits { grace, cutoff_wait } = self.waits;
         let is_quiet = self.quiet_since.is_some_and(|since| now.since(since) >= cutoff_wait);

@@ -51,9 +51,10 @@ use surge::Surge;
 
 /// The expiry timers, at most one per session.
 ///
-/// Every server passes in the [advisories](Advisory) of the others, even while it does not lead. It
-/// needs them if it takes over from a frozen leader, which can then no longer be asked how slow its
-/// clients' heartbeats are.
+/// Every server passes in the other servers' [advisories](Advisory), their announcements about
+/// their clients, even while it does not lead. If the leader freezes and this server replaces it,
+/// the frozen server can no longer be asked how long its clients' heartbeat intervals are, and so
+/// how long they may take to notice the failure.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Timers {
     grace: Duration,
@@ -82,8 +83,9 @@ pub(crate) struct Timers {
     /// Pusher clients pause for up to a minute before they reconnect, so their sessions form a
     /// separate group (crowd) that waits longer.
     awaits_sockets: bool,
-    /// Whether this process has followed a leader or taken over before. If not, the whole cluster
-    /// may have restarted, and no advisory tells which heartbeat intervals the clients use.
+    /// Whether this process has already followed a leader, led, or joined as a gateway. If not, the
+    /// whole cluster may have restarted, so that no server's announcement (advisory) gives the
+    /// heartbeat intervals of the clients that were connected before.
     is_informed: bool,
     /// The longest client heartbeat interval that any server has announced to this process.
     slowest: Duration,
@@ -302,11 +304,13 @@ impl Timers {
         }
     }
 
-    /// Handles the close of a connection to `node` whose session has another connection.
+    /// Handles the close of a client's connection to server `node` while the client has another
+    /// one.
     ///
     /// If `node` is closing all its connections, the session counts as having reconnected after
-    /// that incident. The client may close its other connection before it learns that this one is
-    /// gone, and the session must then wait like the others that the incident cut off.
+    /// that incident. The client may close its remaining connection before it learns that the one
+    /// to `node` is gone. Its session's expiry must then be postponed like that of the other
+    /// sessions that `node` disconnected.
     pub(crate) fn handle_moved(&mut self, now: Instant, node: NodeId, identity: Identity) {
         if let Some(closing) = self.closing(now, node) {
             return self.add_resumed(now, closing, identity);
@@ -429,9 +433,11 @@ impl Timers {
         self.takeover.map(|takeover| Incident { kind: Kind::Outage, ..takeover })
     }
 
-    /// Returns the outage incident if a session is a Pusher socket that its server closed during
-    /// the outage before the takeover. The session then waits with that incident instead of
-    /// `incident`.
+    /// Checks whether a session belongs to a Pusher client whose socket was closed during the
+    /// outage that ended when this server became the leader or joined as a gateway.
+    ///
+    /// If so, returns the incident for that outage. The session's timer then uses it instead of
+    /// `incident`, and so allows for the long pause of Pusher clients before they reconnect.
     fn outage_of(
         &self,
         now: Instant,
@@ -443,8 +449,9 @@ impl Timers {
         }
 
         let is_closed = match incident.kind {
-            // A gateway's lease from before the outage can end after the takeover, so the sockets
-            // that it closed may be reported as part of that gateway's loss.
+            // A gateway may close its Pusher sockets in an outage, and its old lease may end only
+            // after this gateway has joined. Those sockets' sessions are then attributed to the
+            // loss of that gateway, although the outage disconnected them.
             Kind::Lost(node) => {
                 self.servers.get(&node).is_some_and(|server| server.advisory.has_closed_sockets)
             }
@@ -453,11 +460,12 @@ impl Timers {
         self.outage().filter(|outage| is_closed && now < outage.at + PUSHER_PAUSE)
     }
 
-    /// Gives the Pusher sessions that a recent takeover found disconnected the longer wait for
-    /// sockets that were closed in an outage.
+    /// Extends the wait for the Pusher sessions that had no connection when this server recently
+    /// took over, as leader or by joining as a gateway. They get the longer wait for sockets that
+    /// were closed in an outage.
     ///
-    /// A server that has just started may take over before another server announces that it closed
-    /// such sockets.
+    /// This is done afterwards because a server that has just started may take over before another
+    /// server announces that it closed such sockets.
     fn await_sockets(&mut self, now: Instant) {
         let Some(takeover) = self.takeover else { return };
         if self.awaits_sockets || now.since(takeover.at) >= Advisory::LIFETIME {
@@ -490,15 +498,16 @@ impl Timers {
         }
     }
 
-    /// Tells whether the close of a session's last connection is part of an incident.
+    /// Decides whether the close of a session's last connection is an ordinary disconnect or part
+    /// of an incident: an event that disconnects many sessions, such as a server's shutdown.
     fn cause_of_close(&mut self, now: Instant, node: NodeId, absence: &Absence) -> Cause {
         if let Some(closing) = self.closing(now, node) {
             return Cause::Incident(closing);
         }
 
-        // A Pusher socket without a user has no subject, but counts as one in the total number of
-        // subjects. A mass disconnect is measured against that total, so the socket's loss must
-        // count as one too.
+        // A mass disconnect is detected by the fraction of all subjects (users) that lose their
+        // connections. A Pusher socket without a user has no subject, but counts as one in the
+        // total, so its loss must count as that of one subject too.
         let socket = || SubjectKey::Principal(absence.identity.1.clone());
         let subject = absence.subject.clone().unwrap_or_else(socket);
         let is_last = self.by_subject.get(&subject).unwrap_or(&0) + 1 >= absence.sessions;
@@ -612,11 +621,13 @@ impl Timers {
         }
     }
 
-    /// Until when the incident's other sessions would be kept, if this timer's session is the one
-    /// whose reconnect triggers a postponement. Returns `None` if the reconnect does not count.
+    /// Computes how long the reconnect of this timer's session could postpone the expiry of the
+    /// other sessions that the same incident disconnected. Returns the end of that postponement, or
+    /// `None` if this reconnect must not count toward one.
     fn hold_after_return(&self, now: Instant, timer: &Timer) -> Option<Instant> {
-        // After an outage, Pusher clients return whenever their pauses end. Returns during the
-        // longest pause therefore do not show that the servers are working through a backlog.
+        // Reconnects normally postpone expiry because they suggest that more clients are waiting to
+        // be admitted. After an outage, however, each Pusher client reconnects whenever its retry
+        // pause ends. Reconnects within the longest such pause therefore show no backlog.
         let incident = timer.incident()?;
         if incident.kind == Kind::Outage && now < incident.at + PUSHER_PAUSE {
             return None;

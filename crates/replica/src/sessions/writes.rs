@@ -1,9 +1,10 @@
 //! The pending writes of this server's clients. Each stays until an applied entry answers it or it
 //! times out (R22, R23).
 //!
-//! A write is forwarded again to each new leader, so the log may contain several copies of it. Some
-//! results are not stored for deduplication. Such a result for one copy says nothing about the
-//! outcome of the other copies.
+//! A write is forwarded again to each new leader, so the log may contain several copies of it.
+//! Normally the first copy's result is stored, and later copies return that result. But temporary
+//! refusals, such as for lack of space, are not stored. If one copy is refused in that way, another
+//! may still be applied.
 
 use std::collections::VecDeque;
 use std::collections::btree_map::{BTreeMap, Entry};
@@ -78,8 +79,8 @@ impl Writes {
         self.0.entry(client).or_default().push_back(write);
     }
 
-    /// How many attempts of this request leaders may have received, over all of the client's
-    /// connections.
+    /// How many copies of the write with this request id may have reached a leader, summed over the
+    /// client's connections to this server.
     pub(crate) fn attempts(&self, client: &ClientId, request: RequestId) -> u32 {
         let writes = self.0.get(client).into_iter().flatten();
         writes.filter(|write| write.request == request).map(|write| write.attempts).sum()

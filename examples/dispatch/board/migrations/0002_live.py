@@ -5,7 +5,7 @@ import subprocess
 
 from django.db import migrations
 
-# In your application, commit this command's output, so that the migration needs no binary.
+# In your application, commit the SQL that `rollcall outbox sql` prints, so that migrating needs no `rollcall` binary.
 OUTBOX = subprocess.check_output([os.environ.get("ROLLCALL_BIN", "rollcall"), "outbox", "sql"], text=True)
 
 TRIGGER = """

@@ -15,7 +15,7 @@ use super::MIN_KEY_BYTES;
 /// The content of a `secret_file`.
 pub(in crate::auth) struct Secret {
     whole: Vec<u8>,
-    /// The lines of a file in which each is a key of its own.
+    /// The file's lines, if each of them is a key of its own. Otherwise this is empty.
     lines: Vec<String>,
     pub(in crate::auth) warning: Option<&'static str>,
 }
@@ -29,8 +29,9 @@ impl Secret {
         self.lines.iter().map(String::as_bytes).chain([&self.whole[..]])
     }
 
-    /// The key with which to sign: the first line. A rotation appends the new key, so every server
-    /// already knows the first one.
+    /// The key with which tokens are signed: the first line if each line is a key, or else the
+    /// whole secret. A key rotation appends the new key as a further line, so the first line is the
+    /// one that every server already accepts.
     pub(in crate::auth) fn signing_key(&self) -> &[u8] {
         self.lines.first().map_or(&self.whole, String::as_bytes)
     }
@@ -94,8 +95,9 @@ fn text(bytes: &[u8]) -> Result<Option<String>, String> {
         return Err(not_utf8("UTF-16"));
     }
 
-    // A file with a text key and a comment in Latin-1 is refused. Read as a binary secret, the
-    // comment would become a part of the key.
+    // Refuse a file that is not valid UTF-8 but has a line that looks like an ASCII key. It may be
+    // a text file with a comment in Latin-1. If it were read as a binary secret, that comment would
+    // become a part of the key.
     let is_ascii_key = |line: &[u8]| {
         line.len() >= MIN_KEY_BYTES && line.iter().all(|it| matches!(it, b' '..=b'~'))
     };

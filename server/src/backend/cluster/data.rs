@@ -40,7 +40,8 @@ pub enum DataError {
     Refused(PathBuf, OpenError),
     /// The data directory already holds server data.
     Taken(PathBuf),
-    /// The requested next sequence number is lower than the backup's, which this variant holds.
+    /// The sequence number at which the restored cluster was asked to continue is lower than the
+    /// backup's next sequence number. The field holds the backup's.
     Back(u64),
     /// The sequence number counter would exceed its maximum.
     NumbersEnd,
@@ -192,7 +193,7 @@ pub struct Verifier {
 }
 
 impl Verifier {
-    /// Starts a backup that errors call `name`.
+    /// Starts verifying a backup. Error messages refer to the backup as `name`.
     #[must_use]
     pub fn new(name: &str) -> Self {
         Self { checker: Ok(backup::Checker::new(name)), bytes: 0 }
@@ -208,7 +209,7 @@ impl Verifier {
         }
     }
 
-    /// Why the backup is invalid, whatever bytes follow.
+    /// The error, if the bytes received so far already show that the backup is invalid.
     #[must_use]
     pub fn error(&self) -> Option<&OpenError> {
         self.checker.as_ref().err()
@@ -295,8 +296,9 @@ impl Unfinished {
         })
     }
 
-    /// Like [`Self::finish_with`], and passes the new name of a kept file to `on_kept`. It is for
-    /// the `rollcall` command.
+    /// Like [`Self::finish_with`], for the `rollcall` command. If another cluster's backup is at
+    /// the target path, it is renamed instead of overwritten, and its new path is passed to
+    /// `on_kept`.
     #[doc(hidden)]
     pub fn finish_reporting(
         self,

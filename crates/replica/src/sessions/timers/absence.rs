@@ -1,7 +1,9 @@
-//! Finds the subject of a session, for the expiry rule.
+//! Finds the subject (user) of a disconnected session. The expiry timers need it, because they
+//! count reconnects by subject when they decide whether to postpone an expiry.
 //!
-//! A Pusher socket has no token and never resumes. Its subject is therefore the app and `user_id`
-//! in its usernames, and it returns when another socket registers one of them.
+//! A Pusher socket has no token, and never resumes its session. Its subject is therefore the app
+//! and `user_id` in its usernames. That subject counts as reconnected when another socket registers
+//! one of those usernames.
 
 use rollcall_shared::id::{ClientId, Device, Username};
 
@@ -18,7 +20,7 @@ pub(crate) struct Absence {
     pub(super) subject: Option<SubjectKey>,
     /// The number of the subject's live sessions.
     pub(super) sessions: usize,
-    /// The number of subjects with a live session, in which each Pusher socket counts as one.
+    /// The number of subjects that have a live session. Each Pusher socket counts as one subject.
     pub(super) all_subjects: usize,
 }
 
@@ -74,7 +76,7 @@ pub(super) fn memberships<'a>(
     held.filter_map(|(name, device)| member(directory.database(), name, device).map(|_| name))
 }
 
-/// The sessions besides that of `client` that hold a username.
+/// The sessions that have registered the username `name`, except the session of `client`.
 pub(super) fn others<'a>(
     database: &'a Database,
     name: &Username,

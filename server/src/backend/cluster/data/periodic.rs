@@ -49,7 +49,8 @@ pub struct Loaded {
     directory: Directory,
 }
 
-/// What a backup holds, in memory and in its objects.
+/// A backup's time and the amount of data in it, counting both the state that was in memory and the
+/// archived objects to which the backup refers.
 #[non_exhaustive]
 pub struct Contents {
     pub taken_at_ms: u64,
@@ -61,7 +62,8 @@ pub struct Contents {
 /// An empty data directory that is being restored. Dropping it deletes the copied objects.
 pub struct Target {
     locked: DiskFolder,
-    /// Whether the directory has the log of a cluster without data, which must be moved aside.
+    /// Whether the data directory has the replicated log of a cluster that stored no data. That log
+    /// must be moved aside before the restored state is written.
     is_occupied: bool,
     location: Location,
     next_number: Option<u64>,
@@ -128,8 +130,8 @@ impl Source {
         Err(self.unusable(seal, MISSING_PART))
     }
 
-    /// Whether a running cluster has replaced this backup without keeping it, and so may be
-    /// deleting its files.
+    /// Whether a running cluster may be deleting this backup's files, because it has stored a newer
+    /// backup and does not retain this one under `backup_keep_s`.
     pub fn is_replaced(&self, loaded: &Loaded) -> Result<bool, DataError> {
         let catalog = self.catalog(loaded.seal)?;
         let is_kept = catalog.longest_keep_s() > 0 && catalog.is_complete(loaded.seal);
@@ -370,7 +372,8 @@ impl Target {
         Ok(Self { locked, is_occupied, location: archive.clone(), next_number, uploads })
     }
 
-    /// Writes the state, once [`Source::verify`] has copied its objects.
+    /// Writes the backup's state to the data directory. Call it once [`Source::verify`] has copied
+    /// the archived objects to which that state refers.
     pub fn finish(
         self,
         loaded: Loaded,
@@ -385,8 +388,9 @@ impl Target {
     }
 }
 
-/// The latest backup that was taken no later than `time_ms`. Backups are compared by date before
-/// log index, so that those misdated by a wrong clock do not hide the others.
+/// The latest backup that was taken no later than `time_ms`. Backups are compared by date, and by
+/// log index only if their dates are equal. Otherwise a newer backup that a wrong clock has dated
+/// too early would be chosen over the backups whose dates are closer to `time_ms`.
 fn last_before(seals: impl Iterator<Item = Seal>, time_ms: u64) -> Option<Seal> {
     let earlier = seals.filter(|seal| seal.id.taken_at_ms <= time_ms);
     earlier.max_by_key(|seal| (seal.id.taken_at_ms, *seal))
@@ -401,8 +405,8 @@ fn last_before(seals: impl Iterator<Item = Seal>, time_ms: u64) -> Option<Seal> 
 fn lock_blank(data_dir: &Path, node: NodeId) -> Option<(DiskFolder, bool)> {
     let locked = lock_folder(data_dir).ok()?;
     let recovered = match recover(&locked, node) {
-        // The Debian package's server has the default id, which may differ from the one being
-        // restored.
+        // The directory belongs to another node id, so read it with that id. The server that the
+        // Debian package starts has the default id, which may differ from the id being restored.
         Err(OpenError::Refused(Refused::WrongServer { found, .. })) => {
             recover(&locked, found).ok().filter(|other| other.stored.log.cluster().is_some())
         }
