@@ -17,13 +17,14 @@ pub enum Fault {
     ReadsWithoutLease,
     /// Injected bug: servers accept messages from lower epochs.
     OldEpochsAccepted,
-    /// Injected bug: exactly half of the servers can elect a leader if that half includes the last
-    /// leader known to its least up-to-date member.
+    /// Injected bug: exactly half of the servers can elect a leader if they include the server that
+    /// the least up-to-date of them last knew as the leader.
     TieByPresumedLeader,
     /// Injected bug: a restarted server forgets its promises.
     PromisesForgotten,
-    /// Injected bug: exactly half of the servers can elect a leader if that half includes the
-    /// leader of the highest known epoch, even an epoch that has only received votes.
+    /// Injected bug: exactly half of the servers can elect a leader if they include the server that
+    /// would lead the highest epoch known to them, even if that epoch only received votes and never
+    /// had an elected leader.
     TieByKnown,
     /// Injected bug: exactly half of the servers can elect a leader if that half includes the
     /// leader of the newest epoch whose log one of them holds. Votes for later epochs are ignored.
@@ -31,8 +32,8 @@ pub enum Fault {
     /// Injected bug: a server stores only the highest epoch that it has voted in, instead of all
     /// epochs whose election is unresolved.
     HighestPromiseOnly,
-    /// Injected bug: entries that a follower received on an earlier connection still count toward
-    /// its read lease.
+    /// Injected bug: after a follower's connection ends, the leader still relies on the log entries
+    /// that the follower received on it, when granting that follower a lease to answer reads.
     ReceiptOutlivesLink,
     /// Injected bug: a server applies a commit index from any epoch to its current log.
     CommitOfOtherEpoch,
@@ -49,8 +50,8 @@ pub enum Fault {
     /// Injected bug: the leader's lease starts when acknowledgements arrive instead of when the
     /// heartbeat was sent.
     LeaseFromReceipt,
-    /// Injected bug: an election chooses among the servers' logs by the epoch of each log's last
-    /// entry.
+    /// Injected bug: an election ranks each server's log by the epoch of its last entry, instead of
+    /// the epoch of the last leader whose log the server adopted.
     LogByLastEntry,
     /// Injected bug: a restarted leader continues to lead its old epoch.
     RestartResumesEpoch,
@@ -77,11 +78,11 @@ pub enum Fault {
     NoWaitForOldLeases,
     /// Injected bug: a commit does not wait for followers that hold a read lease.
     NoWaitForLeaseHolders,
-    /// Injected bug: a server's acknowledgement counts toward committing the entry that makes it a
-    /// voter.
+    /// Injected bug: a new server counts toward the quorum that commits the very log entry that
+    /// admits it as a voter.
     AdmitCountsItself,
-    /// Injected bug: the promise of a server that has since been replaced counts toward an
-    /// election.
+    /// Injected bug: an election counts the vote (promise) of a server's former instance, although
+    /// the log has since admitted a replacement under the same node id.
     SupersededPromise,
     /// Injected bug: a server keeps its read lease after voting in a higher epoch.
     LeaseOutlivesPromise,
@@ -101,8 +102,8 @@ pub enum Fault {
     RestoredByLeaderOnly,
     /// Injected bug: the log advances to a format that not every server supports.
     FormatBeforeAll,
-    /// Injected bug: a gateway applies its batch when it sends it, without waiting to read it from
-    /// the log.
+    /// Injected bug: a gateway applies its own batch of writes as soon as it sends the batch to the
+    /// log store, without waiting to read it back from the log.
     AppliedWhenSent,
     /// Injected bug: a gateway applies every duplicate of a batch in the log.
     BatchTwice,
@@ -111,7 +112,8 @@ pub enum Fault {
     /// Injected bug: a gateway continues reading past unread entries that were trimmed from the
     /// log.
     GapSkipped,
-    /// Injected bug: a gateway's requests time out although the log store confirms its batches.
+    /// Injected bug: a gateway fails clients' requests after the normal timeout, instead of waiting
+    /// longer while a slow log store is still confirming the gateway's writes.
     SlowStoreTimesOut,
     /// Injected bug: the coordinator trims log entries that the snapshot in the log store does not
     /// cover yet.
@@ -138,8 +140,8 @@ pub enum Fault {
     /// Injected bug: a write outside a session is applied although an earlier entry revoked its
     /// token.
     RevokedCallApplied,
-    /// Injected bug: a resuming subscription gets consecutive events of one room that are not
-    /// merged in revision order with those of other rooms.
+    /// Injected bug: a subscription that resumes in several rooms gets its missed events room by
+    /// room, instead of in revision order across the rooms.
     RoomsReplayedInTurn,
     /// Injected bug: after a message is removed, the range of newest messages that is protected
     /// from eviction does not extend to older ones. A server that loaded a snapshot then evicts
@@ -150,9 +152,10 @@ pub enum Fault {
     EvictionNotRecorded,
     /// Injected bug: an eviction in any room is reported as a gap in every room.
     GapOfOtherRoom,
-    /// Injected bug: the conditions of a commit do not count toward limits on bytes.
+    /// Injected bug: the bytes of a commit's conditions do not count toward rate limits.
     ConditionsUncharged,
-    /// Injected bug: ten changes of a commit are charged as one event.
+    /// Injected bug: rate limits count every ten state changes of a commit as one event, instead of
+    /// ten.
     ChangesUncharged,
     /// Injected bug: a room state transaction that is refused because of an append keeps its
     /// earlier changes.
@@ -166,18 +169,21 @@ pub enum Fault {
     /// Injected bug: state changes are not recorded for their room, so a resuming subscription
     /// skips evicted ones without being told of a gap.
     StateGapUnreported,
-    /// Injected bug: a subscription to key prefixes receives `more`, as if a commit had further
-    /// changes, although those are of other keys and never reach it.
+    /// Injected bug: a subscriber to some state keys gets a change with the flag `more`, which
+    /// promises further changes of the same commit, although those concern other keys and never
+    /// reach it.
     MoreOfOtherKeys,
     /// Injected bug: loading a snapshot drops the `ttl_s` of state entries.
     TtlLostInSnapshot,
-    /// Injected bug: a full history evicts its oldest change, whichever room is busy.
+    /// Injected bug: when a server's history of recent changes is full, it evicts the oldest change
+    /// of any room, instead of one from the room with the most older data.
     HistoryEvictsOldest,
     /// Injected bug: one subject may fill a whole state budget.
     NoStateShares,
     /// Injected bug: an increment makes its entry permanent.
     IncrementDropsLifetime,
-    /// Injected bug: a commit that repeats an idempotency key gets no values for its increments.
+    /// Injected bug: a commit that is retried with the same idempotency key gets a result without
+    /// the new values of the entries that it incremented.
     KeyForgetsValues,
     /// Injected bug: a read of archived state fetches no object, and finds an empty room.
     StubReadsAsEmpty,
@@ -187,9 +193,11 @@ pub enum Fault {
     ArchivedGapUnreported,
     /// Injected bug: a full budget evicts messages although its rule has `archive_bytes`.
     ArchiveBudgetEvicts,
-    /// Injected bug: the archiver logs a stub without waiting for its upload.
+    /// Injected bug: the archiver records an object as archived in the replicated log without
+    /// waiting for its upload to finish.
     StubBeforeUpload,
-    /// Injected bug: a stub applies although its data changed after it was copied.
+    /// Injected bug: an uploaded object is accepted in place of a room's data in memory, although
+    /// that data changed after it was copied for the upload.
     StaleCopyArchived,
     /// Injected bug: the log accepts an archived object that was named before the latest sweep
     /// began, although sweeps may delete that object as unreferenced.
@@ -203,7 +211,8 @@ pub enum Fault {
     /// Injected bug: a read of room state that is being loaded from the archive sees only the part
     /// loaded so far, instead of using the archived object.
     PartialLoadVisible,
-    /// Injected bug: the archiver does not finish abandoned loads.
+    /// Injected bug: when a server stops partway through loading an archived object into memory,
+    /// the archiver does not finish the load.
     LoadAbandoned,
     /// Injected bug: the archiver's sweeps never delete unreferenced objects.
     OrphanKept,
@@ -216,24 +225,28 @@ pub enum Fault {
     /// Injected bug: writes to a room are applied although the archiver has paused them for an
     /// upload.
     HoldIgnored,
-    /// Injected bug: a flush keeps trying to absorb a segment that cannot be read.
+    /// Injected bug: when archiving a room's messages, the archiver keeps trying to merge them with
+    /// an existing archived object that cannot be read.
     UnreadableAbsorbed,
     /// Injected bug: the archiver never reads an unreadable object again.
     UnreadableForever,
-    /// Injected bug: a subject may enlarge the rooms that it keeps from being archived (pins)
-    /// beyond its limit for such rooms.
+    /// Injected bug: a token subject may enlarge rooms that cannot be archived because they hold
+    /// its ephemeral (session-bound) entries, beyond its limit for such rooms.
     PinnedGrowthUnchecked,
     /// Injected bug: when a new room rule with a longer prefix takes over archived rooms from
     /// another rule, its default limits apply to those rooms at once.
     LongerPrefixUnheld,
-    /// Injected bug: the leader lowers a limit of archived rooms without regard to the other
-    /// servers.
+    /// Injected bug: the leader lowers a limit of archived rooms as its own configuration demands,
+    /// although the other servers' configurations do not agree.
     LeaderLowersAlone,
     /// Injected bug: a lower limit of archived rooms applies without its delay.
     ReductionWithoutDelay,
-    /// Injected bug: new data gets the old time while a forward step of the clock is in doubt.
+    /// Injected bug: after the wall clocks have jumped forward, and until the cluster accepts the
+    /// jump, new data is dated by the time from before the jump. It could then expire as soon as
+    /// the jump is accepted.
     CorrectionIgnored,
-    /// Injected bug: a rule with an archive protects its rooms only once they have objects.
+    /// Injected bug: lowering the limits of a room rule with an archive needs the agreement of all
+    /// servers only once its rooms have archived objects, instead of from the start.
     YoungHistoryUnprotected,
     /// Injected bug: the recovery of a lost archive object accepts messages that are newer than any
     /// that the lost object had.
@@ -252,9 +265,11 @@ pub enum Fault {
     /// Injected bug: a rewrite of archived messages discards an edit or deletion (patch) that was
     /// made during its upload.
     FoldDropsNewerPatch,
-    /// Injected bug: a flush ignores that a copied message was deleted during its upload.
+    /// Injected bug: a message that is deleted while the archiver uploads a copy of it reappears
+    /// from the archive.
     FlushRevivesDeleted,
-    /// Injected bug: a flush or fold ignores that a message got a reaction during its upload.
+    /// Injected bug: a reaction is lost if it is added while the archiver uploads the message, for
+    /// the first time or in a rewrite of its archived object.
     ReactionLostInFold,
     /// Injected bug: an archived message is still counted after its deletion.
     CountIncludesDeleted,
@@ -266,7 +281,8 @@ pub enum Fault {
     PatchOutlivesEviction,
     /// Injected bug: a segment is dropped once its oldest message has expired.
     DroppedEarly,
-    /// Injected bug: a flush rewrites all of the room's segments.
+    /// Injected bug: whenever the archiver moves a room's messages to the archive, it rewrites all
+    /// of the room's archived message objects.
     MergesEverything,
     /// Injected bug: newly archived messages are never merged with the room's small recent
     /// segments.
@@ -281,7 +297,8 @@ pub enum Fault {
     /// Injected bug: a leader without a lease answers a read once any acknowledgement arrives after
     /// it, even that of an earlier heartbeat.
     ConfirmedByEarlierHeartbeat,
-    /// Injected bug: a server that is shutting down stops before it has sent its promise.
+    /// Injected bug: a server that is shutting down stops before it has answered a candidate with
+    /// its vote (promise). The next leader must then wait for the old leases to expire.
     LeavesBeforePromise,
 }
 

@@ -1,5 +1,5 @@
-//! Applies calls, and expires the idempotency keys, token revocations and webhook endpoints that
-//! they create.
+//! Applies *calls*, the writes that a server makes outside any session. It also expires the
+//! idempotency keys, token revocations and webhook endpoints that calls create.
 
 #![deny(clippy::wildcard_enum_match_arm, clippy::match_wildcard_for_single_variants)]
 
@@ -60,8 +60,10 @@ impl Directory {
         }
     }
 
-    /// Whether an earlier log entry revoked the token of a session's write (R47). For a write
-    /// without a timestamp, a revocation lasts until [`Command::ExpireRecords`] removes it.
+    /// Whether an earlier log entry revoked the token that authorized a session's write (R47).
+    ///
+    /// A write without a timestamp cannot be compared with the revocation's expiry time. It
+    /// therefore counts as revoked until [`Command::ExpireRecords`] removes the revocation.
     pub(super) fn is_revoked(
         &self,
         principal: &Principal,
@@ -147,9 +149,9 @@ impl Directory {
     }
 
     fn execute(&mut self, call: Call, at_ms: u64, effects: &mut Vec<Effect>) -> Called {
-        // Check whether the archive blocks the call's messages. A call that can have an idempotency
-        // key is checked later instead, because a retry must get its stored result even if the
-        // archive would block it now.
+        // Refuse the call if its messages need archived data or exceed an archived room's limits. A
+        // kind of call that can have an idempotency key is checked only after the key is looked up,
+        // because a retry must get its stored result even if this check would fail now.
         let takes_key = call.operation().takes_key();
         if !takes_key && let Err(blocked) = self.database.check_messages(&call) {
             return Called::Blocked(blocked);

@@ -81,9 +81,9 @@ pub enum Command {
         request: RequestId,
         /// The operation to apply.
         write: Write,
-        /// The `iat` of the JWT that authorized the write, or 0 if the claim is missing. The
-        /// token's subject is the session's principal. `None` means that the credential cannot be
-        /// revoked (R47).
+        /// The `iat` of the JWT that authorized the write, or 0 if the claim is missing. With the
+        /// session's owner, who is the token's subject, it decides whether the token is revoked
+        /// (R47). `None` for a credential that cannot be revoked.
         #[serde(with = "Since::<5>")]
         issued_at_s: Option<u64>,
     },
@@ -94,24 +94,28 @@ pub enum Command {
         /// The session generation to end. Any other generation is unaffected.
         generation: Generation,
     },
-    /// A no-op. The first one marks the cluster as in use (R26). Until then, servers take no
-    /// snapshot, because a server with an empty disk may still need the log's bootstrap entry.
+    /// A no-op. The first one in the log marks the cluster as in use (R26).
+    ///
+    /// Until then, servers take no snapshot, because a server that starts with an empty disk may
+    /// still need the log's first entry, which initializes the cluster.
     Begin,
     /// Sets the size limits of the replicated state, after the servers were started with different
     /// ones.
     Bounds(Bounds),
-    /// A chunk of the backup from which the cluster was restored. The chunks follow the log's
-    /// bootstrap entry (INIT) in order.
+    /// A chunk of the backup from which the cluster was restored. The chunks come in order, after
+    /// the log's first entry (INIT), which initializes the cluster.
     Load(Piece),
     /// Sets how long a session outlives its last connection.
     Grace(Duration),
-    /// Allows later entries to use this format, which all servers support (R38).
+    /// Raises the log's format (encoding version): later entries may use the given one, which all
+    /// servers support (R38).
     Format(#[serde(with = "Since::<2>")] Format),
     /// Sets the message retention limits.
     SetMessageRetention(MessageBounds),
     /// Evicts messages sent before this time, in Unix milliseconds on the leader's clock.
     EvictMessages(u64),
-    /// Sets the next member list. This is the last entry under the current list (R40).
+    /// Changes which servers are members of the cluster. This is the last log entry that the old
+    /// members replicate under their member list (R40).
     Members(Members),
     /// A write outside any session (R45).
     Call(#[serde(with = "OnlySince::<4>")] Box<Submitted>),
@@ -125,11 +129,13 @@ pub enum Command {
     /// room rules. The value is the current time in Unix milliseconds.
     Trim(#[serde(with = "OnlySince::<5>")] u64),
     /// Takes one bounded step in evicting the expired messages that [`Command::Trim`] does not
-    /// reach. `Trim` stops at the first unexpired message, which a wrong clock may have dated far
-    /// ahead.
+    /// reach.
+    ///
+    /// `Trim` goes through messages from the oldest, and stops at the first unexpired one. If a
+    /// wrong clock dated that message far in the future, expired messages remain behind it.
     TrimAfter(#[serde(with = "OnlySince::<8>")] Overdue),
-    /// Records the servers' configured rules, or sets the rules derived from them. It supersedes
-    /// [`Command::Rules`].
+    /// Records the room rules that servers have in their configurations, or sets the cluster's
+    /// effective rules, which are derived from those. It supersedes [`Command::Rules`].
     Configure(#[serde(with = "OnlySince::<8>")] Box<RuleStep>),
 }
 
@@ -145,8 +151,9 @@ pub enum Write {
         /// The registration's public address and metadata. The leader adds the timestamp.
         #[serde(with = "StoredPresence")]
         presence: Presence,
-        /// The JWT's `iat` claim. It is stored here for log format 4, in which [`Command::Write`]
-        /// has no field for it.
+        /// The `iat` claim of the JWT that authorized the join, for checking whether the token is
+        /// revoked. It is stored here for log format 4, in which [`Command::Write`] has no field
+        /// for it.
         #[serde(with = "Since::<4>")]
         issued_at_s: Option<u64>,
     },
@@ -216,7 +223,8 @@ pub enum Write {
         /// The message and its new content.
         #[serde(with = "OnlySince::<5>")]
         edit: Edit,
-        /// The permission under which the session edits the message.
+        /// The permission under which the session edits the message: as a publisher, who may edit
+        /// any message of the room, or as the message's author.
         editor: Editor,
         /// An earlier request of the same session that must be processed before this write.
         after: Option<RequestId>,
@@ -228,7 +236,8 @@ pub enum Write {
         room: RoomName,
         /// The revision of the message.
         revision: Revision,
-        /// The message's sender, as in [`Editor::Author`].
+        /// The username that sent the message, or `None` if the server that received the request
+        /// found no such message. See [`Editor::Author`].
         author: Option<Username>,
     },
     /// Deletes a message that was published to a token subject.
@@ -254,8 +263,8 @@ pub enum Write {
         /// The message and the reaction.
         #[serde(with = "OnlySince::<7>")]
         reaction: Box<Reaction>,
-        /// The username under which a member reacts, which the session must have registered. `None`
-        /// if the client reacts with the `publish` permission.
+        /// The username under which a room member reacts. The session must have registered that
+        /// name. `None` if the client does not react as a member, but by its `publish` permission.
         member: Option<Username>,
         /// An earlier request of the same session that must be processed before this write.
         after: Option<RequestId>,
@@ -296,7 +305,7 @@ impl Write {
         self.operation().min_format()
     }
 
-    /// Adds the time, in Unix milliseconds, to a write that stores it.
+    /// Sets the write's timestamp, in Unix milliseconds, if this kind of write has one.
     pub(crate) const fn set_date(&mut self, date_ms: Option<u64>) {
         match self {
             Self::Connect { presence, .. } => presence.connected_at_ms = date_ms,
@@ -341,7 +350,8 @@ impl Write {
         }
     }
 
-    /// The kind of request that produced this write. A retry must be of the same kind.
+    /// The kind of client request that produced this write. A request with the same id counts as a
+    /// retry only if it is of the same kind.
     #[must_use]
     pub fn kind(&self) -> RequestKind {
         self.operation().request().expect("a session writes only on request")
@@ -369,8 +379,9 @@ pub enum Opened {
 pub enum Written {
     /// The write was applied, by this attempt or an earlier one.
     Applied(Applied),
-    /// The write is stale: its request id is older than those whose results are still stored, or a
-    /// later write to the same registration was already applied.
+    /// The write arrived too late to be applied. Either the session no longer stores results for
+    /// request ids as old as its own, or a later write to the same registration was already
+    /// applied.
     Stale,
     /// The request id was already used for a different write.
     Reused,
@@ -380,8 +391,8 @@ pub enum Written {
     /// A size limit of the replicated state is reached. The write was not applied and its result is
     /// not stored.
     Full,
-    /// The write depends on the session's earlier request `after`, which has no result yet. It is
-    /// not applied and no result is stored.
+    /// The write arrived before the session's earlier request that its `after` field names, which
+    /// has no result yet. The write is not applied, and no result is stored.
     Early,
     /// The token was revoked before the write reached the log. The write was not applied and its
     /// result is not stored.
@@ -426,8 +437,9 @@ pub enum Applied {
         kind: RequestKind,
         /// The reason for the refusal.
         refusal: Refusal,
-        /// The username and device of a refused join or leave. Even though it was refused, earlier
-        /// requests for the same username and device are rejected as stale from now on.
+        /// The username and device of a refused join or leave. If one of the session's earlier
+        /// requests for the same username and device arrives after this refusal, it is rejected as
+        /// stale.
         #[serde(with = "Since::<4>")]
         registration: Option<(Username, Device)>,
     },
@@ -470,15 +482,18 @@ pub enum Applied {
         first: Revision,
         /// The number of consecutive revisions assigned to the transaction's changes and messages.
         count: u32,
-        /// The new value after each increment.
+        /// For each of the commit's changes that increments a state entry, the entry's resulting
+        /// integer.
         #[serde(with = "Since::<6>")]
         values: Vec<i64>,
     },
     /// The commit was refused, and a retry gets the same refusal.
     Uncommitted(#[serde(with = "OnlySince::<5>")] Uncommitted),
-    /// The message has the reaction, or lacks it, as requested.
+    /// The reaction was added to the message or removed from it, or the message was already as
+    /// requested.
     Reacted {
-        /// The revision of the change, or the current one if there was nothing to change.
+        /// The revision at which the reaction was added or removed, or the cluster's current
+        /// revision if there was nothing to change.
         #[serde(with = "OnlySince::<7>")]
         revision: Revision,
     },
@@ -557,12 +572,14 @@ pub enum Refusal {
     NotOwner,
     /// There is no such registration.
     NotFound,
-    /// A publisher has locked the message against its author's edits, which is possible from
-    /// format 6.
+    /// The message's author may not edit it, because a client with the `publish` permission has
+    /// locked it. This result exists from log format 6 on.
     Locked,
-    /// The message has no space for another reaction. Only format 7 has this result.
+    /// The message has no space for another reaction. Only log format 7 has this result; later
+    /// formats return `ReactionLimit`.
     TooManyReactions,
-    /// A limit refuses the reaction.
+    /// The reaction would exceed a limit on the number or size of a message's reactions. The value
+    /// identifies the limit.
     ReactionLimit(#[serde(with = "OnlySince::<8>")] ReactionLimit),
 }
 

@@ -19,9 +19,9 @@ use super::{Edges, OutboxRecord, Purpose, Revocations, RoomStates, Rules};
 use crate::Format;
 use crate::command::Principal;
 
-/// The online users, messages, room state, archive stubs, rules, revocations and webhooks as of one
-/// revision. Servers publish clones of it to their readers. Only [`Directory`](super::Directory)
-/// changes it.
+/// The online users, messages, room state, records of archived objects, rules, revocations and
+/// webhooks as of one revision. A server hands clones of it to the tasks that answer reads. Only
+/// [`Directory`](super::Directory) changes it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Database {
     pub(super) by_name: OrdMap<Username, User>,
@@ -40,7 +40,8 @@ pub struct Database {
     pub(super) imports: Imports,
     pub(super) outbox: OutboxRecord,
     pub(crate) reports: Arc<Reports>,
-    /// Why the cluster was restored, if it was.
+    /// If the cluster was restored from a backup, whether that was a rehearsal or is meant to
+    /// replace the original cluster.
     pub(super) purpose: Option<Purpose>,
     /// The format of the log.
     pub(super) format: Format,
@@ -137,8 +138,8 @@ impl Database {
         self.format
     }
 
-    /// Whether requests may use this state. They may not until the log has been replayed, and its
-    /// format is at least [`Format::OLDEST_SERVED`].
+    /// Whether clients' requests may be answered from this state. That requires that the replicated
+    /// log has been replayed, and that the log's format is at least [`Format::OLDEST_SERVED`].
     #[must_use]
     pub fn is_served(&self) -> bool {
         self.format >= Format::OLDEST_SERVED
@@ -182,9 +183,9 @@ impl Database {
     pub fn changed_archive(&self, earlier: &Self) -> bool {
         self.archive.head.steps != earlier.archive.head.steps
             || self.state.hidden() != earlier.state.hidden()
-            // After a change of the room rules, the budgets' totals are incomplete until the rules
-            // have been applied. The archiver reads those totals, so it must see when that starts
-            // or ends.
+            // After a change of the room rules, the budgets' byte totals are incomplete until the
+            // stored data has been reassigned to the new rules. The archiver reads those totals, so
+            // the start and the end of that reassignment count as changes.
             || self.uses_archive() && self.is_applying_rules() != earlier.is_applying_rules()
     }
 
@@ -203,7 +204,8 @@ impl Database {
             || !self.revocations.is_clone_of(&earlier.revocations)
     }
 
-    /// A clone to publish to readers, without the indexes that only the eviction of messages needs.
+    /// A clone for the tasks that answer reads, without the indexes that only the eviction of
+    /// messages needs.
     ///
     /// If the clone shared those indexes, the next write would have to copy them before changing
     /// them. The indexes that the archiver reads are kept.
@@ -348,8 +350,9 @@ impl Database {
                 Err(at) => devices.insert(at, (device, registration)),
             }
             self.by_name.insert(username, user);
-            // A session that takes over a registration has the same owner, so the registration
-            // counts do not change.
+            // If the device was already registered, this registration replaced the old one. Even if
+            // another session held that one, both have the same principal (owner), so the counts of
+            // registrations do not change.
             if position.is_ok() {
                 return edges;
             }

@@ -57,9 +57,9 @@ impl Database {
 impl Directory {
     /// The calls that erase what sessions record about a user. This visits every session.
     ///
-    /// They drop the ended sessions that belong to `subject`, or that have a stored write result
-    /// for a username that `names` accepts. They also drop the bookkeeping record of the subject's
-    /// notifications, if none of those remain.
+    /// The calls drop each ended session that belongs to `subject`, or that has a stored write
+    /// result for a username for which `names` returns true. If the subject has no notifications
+    /// left, they also drop the record that tracks its notification history.
     pub fn forget_sessions(
         &self,
         names: impl Fn(&Username) -> bool,
@@ -79,8 +79,8 @@ impl Directory {
         sessions.chain(record).map(Call::ForgetSessions).collect()
     }
 
-    /// The number of sessions that [`Directory::forget_sessions`] leaves only because they are
-    /// live.
+    /// The number of sessions that match `names` or `subject`, but that
+    /// [`Directory::forget_sessions`] does not drop because they have not ended.
     pub fn live_sessions_naming(
         &self,
         names: impl Fn(&Username) -> bool,
@@ -146,8 +146,9 @@ impl Directory {
                 self.announce_deletion(target.clone(), envelope, Device::default(), effects);
             }
         }
-        // A deletion event needs a room's name. Messages of usernames without a room are therefore
-        // announced together, as one gap.
+        // A deletion event must name a room, and a username without a slash has none. The deletion
+        // of such users' messages is therefore reported to subscribers as one gap, instead of one
+        // event per message.
         if count > 0 && target.is_none() {
             self.announce_erasure(history, effects);
         }
@@ -161,8 +162,9 @@ impl Directory {
         began: Option<Revision>,
         effects: &mut Vec<Effect>,
     ) -> Called {
-        // An erasure is noted in the room's bookkeeping record. Those records are kept reliably
-        // only once the log has room rules, so refuse it until then.
+        // An erasure is noted in the record that tracks the room's message history. Those records
+        // are kept reliably only once a leader has written room rules to the replicated log, so
+        // refuse the erasure until then.
         if !self.database.has_rules() {
             return Called::Conflict;
         }
@@ -175,9 +177,10 @@ impl Directory {
             return if is_empty { Called::NotFound } else { Called::Done };
         }
         self.database.imports.forget_room(&room);
-        // From log format 9 on, even an empty room is erased. The servers' history of recent
-        // changes may still have its former content. Also, a delayed call of an abandoned erasure
-        // must find that the room has been erased since, or it would delete newer data.
+        // From log format 9 on, even an empty room is erased, for two reasons. The servers' history
+        // of recent changes may still have the room's former content. Also, a call of an earlier,
+        // abandoned erasure may still arrive. Unless it finds this erasure recorded, it would
+        // delete data that was written afterwards.
         if is_empty && self.format() < FULL_ERASURE {
             return Called::NotFound;
         }
@@ -251,9 +254,9 @@ impl Directory {
 
     /// Assigns the next revision to an event that concerns a whole room, and no single member.
     pub(super) fn next_change(&mut self, room: &RoomKey, event: Event) -> Change {
-        // Every change needs a username, so use the room's key (the prefix of its members' names).
-        // Usernames without a slash share the empty key, which is not a valid name. The name `-`
-        // has no slash either, so it stands for them.
+        // Every change needs a username, so use the prefix of the room's member names, such as
+        // `chat/`. For usernames without a slash, that prefix is empty, which is not a valid
+        // username. Use `-` for them, because it has no slash either.
         let username = Username::reserved(room.history()).or_else(|_| Username::new("-"));
         let change = Change {
             revision: self.revision().next(),

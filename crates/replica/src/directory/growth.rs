@@ -1,11 +1,12 @@
 //! Helpers for the memory guard, which keeps a server within its memory limit.
 //!
-//! They estimate what a write would add and what a restore needs, recognize retries, and free ended
-//! sessions or a whole state.
+//! They estimate the memory that a write would add and that restoring a backup needs, recognize
+//! retries, and free ended sessions or a whole state.
 //!
-//! Unlike `admission`, this code decides no log entry's result, so a release may change it. Its
-//! estimates do affect at which log indexes servers take snapshots. After a change, a snapshot
-//! transfer between two releases may therefore start again instead of resuming (R11).
+//! Unlike the limit checks in the module `admission`, this code decides no log entry's result, so a
+//! release may change it. Its estimates do affect at which log indexes servers take snapshots. If
+//! two releases estimate differently, a snapshot transfer between them may therefore start again
+//! instead of resuming (R11).
 
 use rollcall_shared::id::{ClientId, RequestId, Revision, RoomName};
 
@@ -122,16 +123,17 @@ impl Database {
         self.state().bytes() + self.messages().bytes()
     }
 
-    /// The memory that the log entries for restoring this state take, in addition to the state
-    /// itself (R26). They share the payloads with the state, but need a structure of their own for
-    /// each item.
+    /// The extra memory needed to restore this state from a backup, which loads it through log
+    /// entries (R26). Those entries share messages' and values' data with the state, but need a
+    /// structure of their own for each item.
     #[must_use]
     pub fn restore_overhead_bytes(&self) -> usize {
         let queued: usize = self.webhooks.iter().map(Backlog::len).sum();
         let items = self.state().len() + self.messages().len() + self.registrations() + queued;
 
-        // The factor 7/4 is a margin. The allocator adds up to a quarter, and the pages of the
-        // freed backup are released only while the state is being rebuilt.
+        // The factor 7/4 is a safety margin. The allocator adds up to a quarter to each allocation.
+        // Also, although the backup's own copy in memory has been freed, its pages are released
+        // only while the state is being rebuilt.
         items * ITEM_BYTES * 7 / 4
     }
 
@@ -209,8 +211,8 @@ impl Database {
     }
 }
 
-/// The memory that an ended session takes, and below, that each of its stored write results takes.
-/// Both were measured.
+/// The measured memory in bytes that an ended session takes. `RESULT_BYTES` is the measured memory
+/// of each write result that the session stores.
 const SESSION_BYTES: usize = 400;
 const RESULT_BYTES: usize = 160;
 /// The most sessions that are forgotten at once. Listing this many takes a few milliseconds of the

@@ -1,9 +1,10 @@
-//! One description of each write, whether a session's [`Write`] or a [`Call`] stores it.
+//! Describes each write in one type, whether the log stores it as a session's [`Write`] or as a
+//! [`Call`], a write outside any session.
 //!
-//! Those two enums are frozen encodings. Code that needs a fact about a write converts it to an
-//! [`Operation`], whose functions list every variant, so that a new write does not compile until
-//! each fact is stated. The state machine applies the stored forms themselves, because it takes
-//! ownership of their data.
+//! `Write` and `Call` are stored formats, which must not change. Code that needs a property of a
+//! write, such as its size, converts it to an [`Operation`]. The methods of `Operation` match on
+//! every variant, so a new kind of write does not compile until each property is defined for it.
+//! The state machine applies `Write` and `Call` directly, because it takes ownership of their data.
 
 #![deny(clippy::wildcard_enum_match_arm, clippy::match_wildcard_for_single_variants)]
 
@@ -73,8 +74,11 @@ pub enum Operation<'a> {
     Reserve,
     /// Changes the archive.
     Archive(&'a Step),
-    /// Erases messages, state, a room or ended sessions for an operator. The outbox's steps, which
-    /// mark the keys that it wrote and delete those that its database has lost, count as this too.
+    /// Erases messages, state, a room or ended sessions for an operator.
+    ///
+    /// This variant also stands for the steps of the PostgreSQL outbox. They flag the state keys
+    /// that the outbox wrote, and delete keys from the cluster after a database restore has undone
+    /// their writes.
     Erase,
     /// Stores a batch of an import for an operator.
     Import,
@@ -85,8 +89,8 @@ pub enum Operation<'a> {
 pub enum Actor<'a> {
     /// A client with the `publish` permission.
     Publisher,
-    /// A room member. The name is `None` while the message's author is unknown, as in
-    /// [`Editor::Author`].
+    /// A room member, with the username under which it acts. The name is `None` if the server that
+    /// received the request did not find the message, and so its author; see [`Editor::Author`].
     Member(Option<&'a Username>),
 }
 
@@ -136,8 +140,9 @@ impl Write {
         }
     }
 
-    /// The call that stores the same operation, or `None` if the write needs a session. Only a
-    /// publication or a commit keeps the idempotency key.
+    /// Converts this write into the equivalent call (a write outside any session), or returns
+    /// `None` if it needs a session. The idempotency key `key` is used only for a publish or a
+    /// commit.
     #[must_use]
     pub fn into_call(self, key: Option<Idempotency>) -> Option<Call> {
         match self {

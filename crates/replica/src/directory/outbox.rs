@@ -1,8 +1,9 @@
 //! The cluster's record of the PostgreSQL database from which the outbox relays writes, and the
-//! steps that mark keys as written by the outbox or delete marked ones.
+//! steps that flag state keys as written by the outbox or delete flagged ones.
 //!
-//! The record shows when that database has been restored to an earlier state. The relay's cursor is
-//! not enough for that, because it is a state entry, which can expire or be erased.
+//! With this record, the cluster detects that the database has been restored to an earlier state.
+//! The outbox also saves its read position (cursor), but that is not enough: it is an ordinary
+//! state entry, which can expire or be erased.
 
 use std::sync::Arc;
 
@@ -18,8 +19,9 @@ use crate::scan::Filter;
 /// What the cluster knows of the outbox's database. The field order is part of the stored format.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct OutboxRecord {
-    /// The hosts and name of the PostgreSQL database from which the cluster relays writes. It is
-    /// the last database that had all the batches already applied, or that an operator chose.
+    /// The hosts and name of the PostgreSQL database from which the cluster relays writes. A
+    /// database is recorded here if it contains every batch of writes that the cluster has applied,
+    /// or if an operator chose it.
     pub address: Option<Arc<str>>,
     /// The time of the latest batch of writes that the cluster has seen from the database, in Unix
     /// microseconds. A database whose latest batch is earlier has lost writes that the cluster has
@@ -61,9 +63,10 @@ impl Directory {
             OutboxStep::Locate { address, batch_us } => {
                 record.address = Some(address.into());
                 record.newest_us = record.newest_us.max(batch_us);
-                // A cluster that was restored to replace the original may take over an outbox only
-                // once. Otherwise a wrong database URL could make it take another cluster's outbox
-                // months after the restore.
+                // A cluster that was restored to replace the original may take over relaying the
+                // original's outbox. Drop that permission now that the database is recorded.
+                // Otherwise a wrong database URL could make the cluster take another cluster's
+                // outbox months after the restore.
                 self.database.purpose.take_if(|purpose| *purpose == Purpose::TakeOver);
                 Ok(())
             }
@@ -96,8 +99,9 @@ impl Directory {
             state.mark(&EntryId { room: room.clone(), key }, revision);
         }
 
-        // Marking takes no revision, so increase the archive's step counter to give the archiver a
-        // new copy of the state. Otherwise it would keep uploading objects without the new marks.
+        // Flagging keys does not advance the revision, so the archiver would not get a new clone of
+        // the state, and would keep uploading objects without the flags. Increasing the archive's
+        // counter `steps` makes the change visible to the archiver.
         if self.database.uses_archive() {
             self.database.head_mut().steps += 1;
         }
@@ -120,8 +124,9 @@ impl Directory {
         Ok(())
     }
 
-    /// Keeps resuming subscriptions from replaying earlier changes to state. The event bypasses the
-    /// webhooks, whose receivers would take it for an erasure of all data.
+    /// Keeps resuming subscriptions from replaying earlier changes to room state, by emitting an
+    /// erasure event that selects all rooms. Webhooks do not get the event, because their receivers
+    /// would take it for a real erasure of all data.
     fn end_replays(&mut self, effects: &mut Vec<Effect>) {
         let filter = Filter::default();
         let erasure = AnnouncedErasure { filter, has_state: true, began: self.revision() };

@@ -54,12 +54,12 @@ impl Directory {
         self
     }
 
-    /// Prepares a state for the cluster incarnation that continues after a rollback of the log
-    /// store.
+    /// Prepares the state for the new cluster incarnation that starts after the log store (etcd or
+    /// PostgreSQL) was rolled back to an earlier state.
     ///
-    /// A cluster that was restored as a rehearsal stays one. A permission to take over the
-    /// original's outbox is dropped, because the new incarnation's store may be a copy of
-    /// production's.
+    /// A cluster that was restored as a test (a rehearsal) stays one. A restored cluster's
+    /// permission to take over the original cluster's PostgreSQL outbox is dropped, because the
+    /// rolled-back store may be a copy of the production cluster's store.
     #[must_use]
     pub fn resumed(mut self) -> Self {
         self.database.purpose.take_if(|purpose| *purpose == Purpose::TakeOver);

@@ -26,7 +26,9 @@ impl Directory {
         self
     }
 
-    /// Whether the state was never restored, and has nothing that outlasts its sessions.
+    /// Whether the cluster is unused apart from sessions: it was never restored from a backup, has
+    /// no messages, room state, archived objects or token revocations, and has issued no sequence
+    /// number.
     #[must_use]
     pub fn is_blank(&self) -> bool {
         let database = &self.database;
@@ -46,9 +48,11 @@ impl Directory {
         })
     }
 
-    /// A session with a number below the result may come from the cluster whose backup was
-    /// restored. Until the initial state is complete, any session may, so the result is the
-    /// maximum.
+    /// The bound below which a session's number may stem from the original cluster, whose backup
+    /// this cluster was restored from. It is 0 if this cluster was not restored.
+    ///
+    /// Until the cluster's initial state is complete, any session may stem from there, so the
+    /// result is the largest possible number.
     #[must_use]
     pub const fn former_sessions_below(&self) -> SessionNumber {
         if self.first.0 == 0 || self.loading.is_some() {
@@ -57,11 +61,12 @@ impl Directory {
         SessionNumber(if self.is_restored() { self.first.0 } else { 0 })
     }
 
-    /// The calls that end the registrations of a session that was restored from a backup, once for
-    /// each session (R33).
+    /// The calls that remove all registrations of a session that was restored from a backup. This
+    /// happens once for each session (R33).
     ///
-    /// The client may have removed some of them after the backup was taken, so none can be trusted.
-    /// It registers the ones that it still wants again when its `hello` is answered.
+    /// The client may have removed some registrations after the backup was taken, so none can be
+    /// trusted. When its `hello` request is answered, the client registers again those that it
+    /// still wants.
     #[must_use]
     pub fn restored_leaves(
         &self,
@@ -104,9 +109,9 @@ impl Directory {
         database.change_messages(|it| it.restart_records(self.first));
         database.format = self.format();
         database.archive.restart();
-        // Drop the room rules that the old servers reported from their configurations, because the
-        // new cluster has other servers. The limits of archived rooms stay as logged until all new
-        // servers have reported theirs.
+        // Drop the room rules that the original cluster's servers reported from their
+        // configurations, because the new cluster has other servers. Archived rooms keep the limits
+        // that the backup has for them until every new server has reported its configured rules.
         database.reports = Arc::default();
         let Self { first, bounds, grace, .. } = *self;
         let (applied, members) = (Index(0), None);

@@ -30,9 +30,10 @@ pub(super) struct Revocation {
     /// Tokens issued before this time are revoked, in Unix seconds.
     pub(super) issued_before: u64,
     pub(super) until_ms: u64,
-    /// The log position of the token revocation. It is stored as a session generation (an id
-    /// derived from the log position that opened a session), so that a comparison shows which came
-    /// first.
+    /// The log position of the token revocation.
+    ///
+    /// Its type is `Generation`, which is also the log position at which a session was opened.
+    /// Comparing the two shows whether a session is older than the revocation.
     pub(super) revoked_at: Generation,
     /// All of the subject's tokens are refused until this time, which is 0 without a block. If the
     /// subject is only blocked, the other fields are 0.
@@ -44,10 +45,12 @@ impl Revocation {
     const NONE: Self =
         Self { issued_before: 0, until_ms: 0, revoked_at: Generation(0), blocked_until_ms: 0 };
 
-    /// When the subject's revocation or its block ends, whichever is first.
+    /// When the subject's token revocation expires or its block (a refusal of all its tokens) ends,
+    /// whichever is first.
     ///
-    /// Each must be removed at its own time. A write without a timestamp cannot be compared with
-    /// these times, so it is refused for as long as either is stored.
+    /// Each of the two must be removed at its own time. A write without a timestamp cannot be
+    /// compared with these times, so it is refused for as long as the revocation or block is
+    /// stored.
     fn next_expiry_ms(&self) -> u64 {
         [self.until_ms, self.blocked_until_ms]
             .into_iter()
@@ -76,8 +79,9 @@ impl Revocations {
         })
     }
 
-    /// If a restore from a backup has revoked all earlier tokens, including one with this `iat`,
-    /// returns the time before which tokens are revoked. Both times are in Unix seconds.
+    /// Checks a token with the `iat` claim `issued_at` against the revocation of all subjects'
+    /// tokens that restoring a backup can set. If that refuses the token, returns the earliest
+    /// `iat` that is accepted, in Unix seconds.
     #[must_use]
     pub fn refusing_cutoff(&self, issued_at: Option<u64>, now_ms: u64) -> Option<u64> {
         let Cutoff { issued_before, until_ms } = self.cutoff?;
@@ -125,8 +129,8 @@ impl Revocations {
         self.cutoff == other.cutoff && (are_empty || self.by_subject.ptr_eq(&other.by_subject))
     }
 
-    /// Revokes the tokens of all subjects that were issued before a time. If such a revocation
-    /// exists already, its two times can only increase.
+    /// Revokes the tokens of all subjects that were issued before `new.issued_before`. If such a
+    /// revocation exists already, the later `issued_before` and the later expiry `until_ms` apply.
     pub(super) fn extend_cutoff(&mut self, new: Cutoff) {
         let old = self.cutoff.unwrap_or(new);
         let issued_before = new.issued_before.max(old.issued_before);
@@ -171,8 +175,9 @@ impl Revocations {
         of_subject.into_iter().chain(self.cutoff.map(|cutoff| cutoff.until_ms)).min()
     }
 
-    /// Drops one expired item, and returns whether there was one. That is a restore's revocation of
-    /// all tokens, or else the revocation or block of one subject.
+    /// Drops one expired item, and returns whether there was one. The revocation of all subjects'
+    /// tokens, which restoring a backup can set, goes first. Otherwise the item is one subject's
+    /// revocation or block.
     pub(super) fn expire_one(&mut self, now_ms: u64) -> bool {
         if self.cutoff.take_if(|cutoff| cutoff.until_ms <= now_ms).is_some() {
             return true;

@@ -24,8 +24,8 @@ struct Content {
     delay_ms: u64,
 }
 
-/// The settings of the rooms with one prefix, with every omitted key resolved. The field order is
-/// part of the stored format.
+/// A room rule: the settings of the rooms with one prefix. Settings that the configuration omits
+/// are already filled in. The field order is part of the stored format.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Rule {
     /// The prefix that selects this rule's rooms, matched against `<room>/`, or `None` for the
@@ -59,20 +59,22 @@ pub struct Rule {
     /// archived. The top-level settings have none.
     #[serde(with = "Since::<6>")]
     pub archive_bytes: Option<usize>,
-    /// The keys with which members may react to messages.
+    /// The reactions, usually emoji, that members may add to messages.
     #[serde(with = "Since::<7>")]
     pub members_react: Vec<ReactionKey>,
-    /// The retention limits that this archived rule takes from the top-level settings, instead of
-    /// setting them itself. Only rules in the replicated log have any; the list is empty in a
-    /// configuration.
+    /// For a rule with an archive, the retention limits that it takes from the top-level settings
+    /// instead of setting them itself.
+    ///
+    /// The list is filled only in the rules that the replicated log stores. It is empty in rules
+    /// read from a server's configuration.
     #[serde(with = "Since::<8>")]
     pub inherited: Vec<archive::Limit>,
-    /// Whether this rule in the replicated log has its archive from a rule with a shorter prefix,
-    /// and not from an `archive_bytes` of its own.
+    /// Whether this rule has an archive only because a rule with a shorter prefix sets
+    /// `archive_bytes`. This applies to the rules that the replicated log stores.
     #[serde(with = "Since::<8>")]
     pub inherits_archive: bool,
-    /// If set, members may also react with any emoji. They may not add a new one to a message that
-    /// already has this many different reactions.
+    /// If set, members may react with any emoji, besides the reactions in `members_react`. They may
+    /// not add a new emoji to a message that already has this many different reactions.
     #[serde(with = "Since::<8>")]
     pub members_react_emoji: Option<u8>,
 }
@@ -124,7 +126,8 @@ impl Rules {
         self
     }
 
-    /// How long a lower limit of archived rooms is announced before it applies, in milliseconds.
+    /// The delay in milliseconds between announcing that a limit of rooms with an archive will be
+    /// lowered, and applying the lower limit.
     #[must_use]
     pub fn delay_ms(&self) -> u64 {
         self.0.delay_ms
@@ -148,7 +151,8 @@ impl Rules {
         self.iter().find(|rule| rule.prefix.as_deref() == Some(prefix))
     }
 
-    /// Whether the messages of any room or user may bypass the log.
+    /// Whether any rule, or the top-level settings, lets transient messages be delivered without
+    /// going through the replicated log (`unordered_transient`).
     #[must_use]
     pub fn has_unordered(&self) -> bool {
         self.top().unordered_transient || self.iter().any(|rule| rule.unordered_transient)
@@ -203,7 +207,9 @@ impl Rules {
         self.longest(|prefix| key.starts_with(prefix))
     }
 
-    /// The rule with the longest prefix that a room's key `starts_with`.
+    /// The rule with the longest prefix that matches a room, or else the top-level settings.
+    /// `starts_with` returns whether the room's name, followed by a slash, starts with a given
+    /// prefix.
     fn longest(&self, starts_with: impl Fn(&str) -> bool) -> &Rule {
         if starts_with(RESERVED_PREFIX) {
             return self.top();
@@ -256,8 +262,9 @@ impl Rule {
     pub const ROOM_STATE_BYTES: usize = 8 << 20;
     /// The default budget for the state of all rooms, in bytes.
     pub const STATE_BYTES: usize = 256 << 20;
-    /// The least that a room with archived data counts against `archive_bytes`. Every such room
-    /// keeps a record in memory, so the number of rooms must be limited too.
+    /// The minimum number of bytes that a room with archived data counts against the limit
+    /// `archive_bytes`. Every such room keeps a record in memory, and this minimum limits the
+    /// number of those records.
     pub const ARCHIVED_ROOM_BYTES: usize = 64 << 10;
 
     /// Whether the rule has an archive. Data beyond its budgets then moves there, and is not
@@ -280,7 +287,8 @@ impl Rule {
         }
     }
 
-    /// The rule's retention limits, in the form that a log without room rules stores.
+    /// The rule's message retention limits as `MessageBounds`, the form in which the replicated log
+    /// stores them until it has room rules.
     #[must_use]
     pub fn message_bounds(&self) -> MessageBounds {
         MessageBounds {

@@ -28,7 +28,8 @@ pub use spellings::Spellings;
 /// The owner of a message history.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Place {
-    /// A room, which may also have state. Usernames without a slash share one with an empty name.
+    /// A room, which may also have state. All usernames without a slash belong to one room, whose
+    /// name is empty.
     Room(RoomKey),
     /// A subject that has notifications.
     User(Subject),
@@ -56,7 +57,8 @@ pub struct Batch {
     pub place: Place,
     /// The object that holds the items, unless they are in memory.
     pub object: Option<Archived>,
-    /// Entries by key, or messages and reactions by the message's revision. There may be none.
+    /// The selected state entries, sorted by key, or the selected messages and reactions, sorted by
+    /// the message's revision. The list may be empty.
     pub items: Vec<Item>,
     /// The names in the scanned part that differ from the filter's user only in case, Unicode
     /// normalization or spaces. They are suggested to the operator, and select no data.
@@ -71,7 +73,7 @@ pub struct Batch {
 pub enum Item {
     /// A room message, direct message or notification, as last edited.
     Message(Arc<StoredMessage>),
-    /// A reaction of the filter's user to a message that is not selected.
+    /// A reaction that the filter's user made to a message which the filter does not select itself.
     Reaction {
         /// The message that has the reaction.
         message: Arc<StoredMessage>,
@@ -116,8 +118,9 @@ impl Database {
             if part.object().is_none_or(is_needed) {
                 return Some(part);
             }
-            // Yield an empty part now and then. Otherwise a long run of skipped objects would keep
-            // the caller from sending a heartbeat or stopping.
+            // The scan skips archived objects that cannot hold the user's data. Yield a `Part`
+            // without items now and then, so that a long run of skipped objects does not keep the
+            // caller from sending a heartbeat or stopping.
             skipped += 1;
             skipped
                 .is_multiple_of(PART_ITEMS)
@@ -127,9 +130,9 @@ impl Database {
 
     /// Whether an archived object may hold data of `user`, so that a scan must read it.
     ///
-    /// The object's Bloom filter of names is not enough to rule that out. It lacks the reactions
-    /// that were added in memory after the upload, and the content that a recovery may put in place
-    /// of a lost object.
+    /// Each object has a Bloom filter of its users' names, but a miss there does not rule the
+    /// object out. The filter lacks the reactions that were added in memory after the upload. It
+    /// also does not describe the replacement that a recovery may supply for a lost object.
     fn may_hold(&self, object: &Archived, user: NameHash) -> bool {
         let Archived { room, kind, stub, .. } = object;
         stub.names.may_contain(user, stub.checksum)
@@ -257,7 +260,8 @@ impl Database {
     }
 }
 
-/// The range of history keys that a filter selects.
+/// The message histories that a filter selects, by their keys (a room's name followed by a slash):
+/// either exactly `start`, or all keys with that prefix.
 struct Keys {
     start: String,
     is_prefix: bool,

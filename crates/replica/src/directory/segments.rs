@@ -1,5 +1,5 @@
-//! The list of a room's message objects, and the steps that change it. Each object is an immutable
-//! *segment* of the room's history. A log in format 6 has at most one per room.
+//! The list of a room's archived message objects, and the log steps that change it. Each object is
+//! an immutable *segment* of the room's history. In log format 6, a room has at most one segment.
 //!
 //! The order of fields in the steps is part of the stored format.
 
@@ -41,13 +41,17 @@ pub(crate) struct List {
 pub(crate) struct Replacement {
     pub(crate) room: RoomKey,
     pub(crate) old: Vec<Stub>,
-    /// The room's newest archived segment when the messages were copied from memory. If another one
-    /// is the newest by now, the copied messages cannot be appended.
+    /// The room's newest archived segment at the time when the archiver copied messages from memory
+    /// for the upload.
+    ///
+    /// If the room has a different newest segment when this step is applied, the copied messages
+    /// cannot be appended to the archive.
     pub(crate) newest: Option<ObjectId>,
     /// The messages that were copied from memory, oldest first.
     pub(crate) copied: Vec<Copied>,
-    /// The revision at which the archiver read the messages, and the changes in memory to archived
-    /// ones. The new segments lack any later change.
+    /// The revision of the state from which the archiver built the new segments. They include the
+    /// messages, and the edits and deletions of archived messages, up to this revision, and no
+    /// later change.
     pub(crate) as_of: Revision,
     pub(crate) limits: Limits,
     /// The revision ranges of the public and of the direct messages that were left out of the new
@@ -62,8 +66,9 @@ pub(crate) struct Replacement {
 pub(crate) struct Rewrite {
     pub(crate) room: RoomKey,
     pub(crate) previous: Option<Stub>,
-    /// The revision of the last message that the archiver copied from memory. It copied `copied`
-    /// messages in all, from the state at the revision `as_of`.
+    /// The revision of the last message that the archiver copied from memory for the upload. The
+    /// field `copied` is the number of those messages, and `as_of` is the revision of the state
+    /// that they were copied from.
     pub(crate) through: Revision,
     pub(crate) copied: usize,
     pub(crate) as_of: Revision,
@@ -148,10 +153,11 @@ impl Segments {
         (timeline == Direct || stub.covers(revision)).then_some(at)
     }
 
-    /// The lowest revision that a public or direct message in the segment `stub` can have.
+    /// The lowest revision that a message of `timeline` (public or direct) can have in the segment
+    /// `stub`.
     ///
-    /// The revision of a segment's oldest direct message is not recorded. A segment therefore
-    /// covers all direct revisions after those of the earlier segments.
+    /// The revision of a segment's oldest direct message is not recorded. For direct messages, the
+    /// result is therefore the revision after the last direct message of the earlier segments.
     pub(crate) fn first_covered(&self, stub: &Stub, timeline: Timeline) -> Revision {
         if timeline == Public {
             return stub.first;
@@ -201,8 +207,9 @@ impl Segments {
 
     /// Whether the cached totals equal a recount of the segments, for debug assertions.
     ///
-    /// Returns `None` if the list is too long to recount at every change, or is out of order. The
-    /// log and snapshots are input and can carry any list, which must not fail an assertion.
+    /// Returns `None` if the list is too long to recount at every change, or is out of order. A log
+    /// entry or snapshot is external input and may contain an unordered list, which must not make
+    /// an assertion panic.
     fn has_exact_totals(&self) -> Option<bool> {
         let stubs = self.iter().map(Arc::as_ref);
         let can_recount = self.len() <= RECOUNTED_SEGMENTS && Self::are_in_order(stubs.clone());
@@ -222,8 +229,9 @@ impl Segments {
                 if span.items == 0 {
                     return span == Span::default();
                 }
-                // The revision of a segment's oldest direct message is not recorded, so its newest
-                // one is compared instead.
+                // Each segment must start no earlier than the previous one ends. The revision of a
+                // segment's oldest direct message is not recorded, so its newest direct message
+                // stands in for the start.
                 let first = if timeline == Public { stub.first } else { span.last };
                 let previous = std::mem::replace(&mut newest[timeline], span.last);
                 previous <= first && first <= span.last

@@ -18,13 +18,15 @@ pub(super) struct Session {
     pub(super) generation: Generation,
     /// The session's client and principal, shared with its registrations.
     pub(super) holder: Holder,
-    /// The index of the command that ended the session, or `None` while it is live. Like a
-    /// generation, it includes the length of any logs from before a restore from a backup.
+    /// The log index of the command that ended the session, or `None` while it is live. After a
+    /// restore from a backup, the index also counts the entries of the earlier clusters' logs.
     pub(super) ended_at: Option<Index>,
     pub(super) registrations: RegistrationSet,
     pub(super) results: Results,
-    /// The generation of the client's oldest earlier session whose write results were carried over
-    /// into `results`. `None` unless the session was reopened in log format 7 or later.
+    /// If this session inherited write results from the client's earlier sessions, the generation
+    /// (log position of the opening) of the oldest of those sessions.
+    ///
+    /// `None` unless the session was reopened in log format 7 or later.
     pub(super) results_since: Option<Generation>,
     /// The gateways that have connections of this client, each identified by the log position at
     /// which it joined. Some may have left the cluster since. Empty with built-in consensus, where
@@ -114,9 +116,9 @@ impl Results {
     /// Returns a refusal if applying this new write would break the order of the session's
     /// requests.
     ///
-    /// Searching the session's stored write results for newer writes is enough. Results are evicted
-    /// only when the cache is full, and a request older than all cached ones is then refused
-    /// anyway.
+    /// To find out whether a later write to the same registration was applied, it is enough to
+    /// search the session's stored results. If that write's result had been evicted, this write
+    /// would be older than all stored results, and would already have been refused as too old.
     #[deny(clippy::wildcard_enum_match_arm, clippy::match_wildcard_for_single_variants)]
     pub(super) fn out_of_order(&self, request: RequestId, write: &Write) -> Option<Written> {
         match write.operation().order() {
@@ -161,8 +163,9 @@ impl Results {
         (self.dropped, self.retained.iter())
     }
 
-    /// The inverse of [`Results::parts`]. Returns `None` if no sequence of writes could produce
-    /// these parts.
+    /// Rebuilds the stored results from what [`Results::parts`] returns: the highest evicted
+    /// request id, and the retained results. Returns `None` if no sequence of writes could produce
+    /// them.
     pub(super) fn from_parts(dropped: RequestId, kept: Vec<(RequestId, Retained)>) -> Option<Self> {
         // A session evicts write results only once it holds the maximum number.
         let fits = kept.len() == limits::WINDOW

@@ -46,15 +46,17 @@ enum Place {
     Room(String),
     Message(Revision),
     Members,
-    /// The position after all snapshot items. It is declared before `Record` only because released
-    /// formats depend on its variant index.
+    /// The position after all snapshot items.
+    ///
+    /// It is declared before `Record`, although records come earlier in a snapshot, because
+    /// released formats have fixed this variant's index.
     End,
     Record(#[serde(with = "OnlySince::<4>")] RecordPlace),
 }
 
 impl Place {
-    /// How many bytes an encoded snapshot cursor at this position needs beyond the space that
-    /// [`PIECE_BYTES`] reserves for it.
+    /// By how many bytes the encoding of this position exceeds `CURSOR_BYTES`, the space per cursor
+    /// that a chunk's fixed overhead ([`PIECE_BYTES`]) includes.
     fn excess_bytes(&self) -> usize {
         encoded_bytes(self).saturating_sub(CURSOR_BYTES)
     }
@@ -171,8 +173,8 @@ struct SessionItem {
     client: ClientId,
     principal: Principal,
     generation: Generation,
-    /// The index of the command that ended the session, or `None` while it is live. Like a
-    /// generation, it includes the length of any logs from before a restore from a backup.
+    /// The log index of the command that ended the session, or `None` while it is live. After a
+    /// restore from a backup, the index also counts the entries of the earlier clusters' logs.
     ended_at: Option<Index>,
     /// The highest request id whose result was evicted.
     dropped: RequestId,
@@ -205,8 +207,11 @@ struct RegistrationItem {
 }
 
 impl Directory {
-    /// Returns the chunk after `from`: as many items as fit into `max_bytes`, but at least one if
-    /// any remain. A cursor from another state continues at this state's next item.
+    /// Returns the snapshot chunk after the cursor `from`: as many items as fit into `max_bytes`,
+    /// but at least one if any remain.
+    ///
+    /// The cursor may come from a snapshot of a different state. The chunk then starts at the first
+    /// item of this state that sorts after the cursor.
     #[must_use]
     pub fn piece(&self, from: &Cursor, max_bytes: usize) -> Piece {
         let mut rest = self.items_after(&from.0).peekable();
@@ -351,8 +356,8 @@ impl Item {
     /// Whether this snapshot item and the cursor that points after it fit into `room` bytes.
     fn fits(&self, room: usize) -> bool {
         let bytes = self.bytes();
-        // A snapshot cursor is never larger than the item that it points at, so its size rarely
-        // needs computing.
+        // The cursor that follows an item is never larger than the item. If twice the item's size
+        // fits, both fit, and the cursor's size need not be computed.
         2 * bytes <= room || bytes + self.place().excess_bytes() <= room
     }
 

@@ -58,11 +58,12 @@ pub struct RoomStates {
     /// room and member.
     members: OrdMap<EntryId, usize>,
     shares: Shares,
-    /// An index of the ephemeral entries. Each *pins* its room, which keeps the room from being
-    /// archived.
+    /// An index of the ephemeral entries, which are deleted when their session ends. Each *pins*
+    /// its room, which means that the room cannot be archived.
     pins: Pins,
-    /// An index of the entries that are ephemeral or have a time to live. Only a log in format 6
-    /// reads it, because in that format both kinds can keep their room from being archived.
+    /// An index of the entries that are ephemeral (end with their session) or have a time to live.
+    /// It is used only while the log is in format 6, in which both kinds can keep their room from
+    /// being archived.
     format6_pins: Pins,
     /// The state entries that have a time to live (`ttl_s`), by room and by their expiry in Unix
     /// milliseconds.
@@ -73,8 +74,9 @@ pub struct RoomStates {
     /// The rooms whose state expires when idle (`state_age_s`), by their expiry in Unix
     /// milliseconds.
     by_age: OrdSet<(u64, RoomName)>,
-    /// The ephemeral state entries of each session, each with the room member name, if any, whose
-    /// loss also deletes it.
+    /// For each session, the state entries that are deleted when it ends (ephemeral entries). An
+    /// entry that was written as a room member is listed with the member's name, because it is also
+    /// deleted when the session loses that name.
     by_owner: OrdMap<ClientId, OrdSet<(Option<Username>, EntryId)>>,
     /// The change of room rules that is still being applied to the rooms' state, if any.
     pub(super) transition: Option<Arc<Transition>>,
@@ -89,8 +91,9 @@ struct Entry {
     owner: Option<Arc<Owner>>,
     /// The subject whose share of the budget includes the entry.
     subject: Option<Subject>,
-    /// Whether the PostgreSQL outbox made the entry's last `Set`. After a restore of that database,
-    /// only such entries may have to be deleted.
+    /// Whether the entry was last set by the outbox, which relays writes from a PostgreSQL
+    /// database. If that database is restored to an earlier state, only such entries may have to be
+    /// deleted from the cluster.
     is_marked: bool,
 }
 
@@ -139,8 +142,9 @@ pub struct StateEvent {
     pub more: bool,
     /// Whether the state entry was deleted because its lifetime ended, and not by a client's write.
     pub is_expiry: bool,
-    /// The token subject that made the change. An erasure of that user's data finds the change in
-    /// the history by this field. It is neither stored nor sent to clients.
+    /// The token subject that made the change. Erasing that user's data uses this field to find the
+    /// change in the server's history of recent changes. The field is neither written to disk nor
+    /// sent to clients.
     #[serde(skip)]
     pub subject: Option<Subject>,
 }
@@ -261,8 +265,9 @@ impl RoomStates {
         self.first_ttl(room).map(|it| it.1)
     }
 
-    /// Whether `Trim` commands still have to apply changed room rules to some rooms' state, or to
-    /// remove a room's hidden entries from memory, as after it was archived.
+    /// Whether room state still needs `Trim`, the log command that does cleanup in bounded steps.
+    /// It applies changed room rules to rooms, and removes from memory the entries that reads no
+    /// longer see, such as those of a room that was just archived.
     pub(super) fn is_trim_behind(&self) -> bool {
         self.transition.is_some() || self.next_leaving().is_some()
     }
@@ -328,10 +333,12 @@ impl RoomStates {
         previous
     }
 
-    /// Inserts, replaces or removes an entry, without updating the totals of its room and budget.
+    /// Inserts, replaces or removes an entry, without updating the byte totals of its room and
+    /// budget.
     ///
-    /// It updates only the indexes that also cover *hidden* entries, which are in memory while
-    /// their room counts as archived.
+    /// Some entries are in memory although their room counts as archived, such as during a load.
+    /// This updates only the indexes that include those entries too: `pins`, `format6_pins`, `ttls`
+    /// and `members`.
     fn swap(&mut self, id: &EntryId, new: Option<&Arc<Entry>>) -> Option<Arc<Entry>> {
         let previous = match new {
             Some(entry) => self.entries.insert(id.clone(), Arc::clone(entry)),
@@ -456,8 +463,9 @@ impl Entry {
         }
     }
 
-    /// Creates an entry from its stored form. If `neighbor` has the same token subject, as adjacent
-    /// entries mostly do, the two share one allocation for it, as they did before they were stored.
+    /// Creates an entry from its stored form. If the adjacent entry `neighbor` has the same token
+    /// subject, as is usual, the new entry shares that subject's string instead of keeping a copy.
+    /// Entries shared it in the same way before they were stored.
     fn from_stored(stored: StoredEntry, neighbor: Option<&Self>) -> Self {
         let StoredEntry { value, is_bytes, revision, expires_at_ms, owner, subject, is_marked } =
             stored;
@@ -531,8 +539,9 @@ impl StateEvent {
             .more(self.more.then_some(true))
     }
 
-    /// The size of the state change event's key, value and member name. It decides evictions from
-    /// webhook backlogs, so it must not depend on the build.
+    /// The size of the event's key, value and member name. This size decides which undelivered
+    /// webhook events are evicted. All servers must evict the same ones, so it must not depend on
+    /// the build.
     pub(super) fn bytes(&self) -> usize {
         let by = self.by.as_ref().map_or(0, |by| by.as_str().len());
         self.id.key.as_str().len() + self.operation.bytes() + by

@@ -18,7 +18,8 @@ use super::timeline::{PerTimeline, Ranges, RevisionRange};
 use crate::format::Since;
 use crate::name_filter::NameFilter;
 
-/// The randomly named folder to which one cluster incarnation writes.
+/// The random name of a folder in the archive's storage. Each cluster incarnation writes its
+/// objects to a folder of its own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Folder(pub u64);
 
@@ -42,8 +43,10 @@ pub enum Kind {
     Messages,
 }
 
-/// Identifies a room by the prefix of its members' names. Unlike a [`RoomName`], it also exists for
-/// names such as `docs//ann`, whose messages fill a budget like any others.
+/// Identifies a room by the prefix of its members' usernames, up to the last slash.
+///
+/// Unlike a [`RoomName`], it also exists if that prefix is not a valid room name, as for the
+/// username `docs//ann`. Such users' messages count against a budget like any others.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(from = "String", into = "String")]
 pub struct RoomKey(SmolStr);
@@ -65,14 +68,16 @@ pub(crate) struct Stub {
     /// The length of the stored bytes. Earlier releases wrote it as 64 bits, which have the same
     /// encoding.
     pub(crate) size: u32,
-    /// The totals of the public and of the direct messages that are in the object and not in
-    /// memory. For an object with room state, the slot for public messages has the totals of the
-    /// entries.
+    /// The totals of the object's public messages and of its direct messages, not counting messages
+    /// that are in memory.
+    ///
+    /// An object with room state has no messages, and keeps the totals of its entries in the slot
+    /// for public messages.
     pub(crate) spans: PerTimeline<Span>,
     /// The revision of the oldest public message.
     pub(crate) first: Revision,
-    /// For state, when the first `ttl_s` ends. For messages, when the oldest one was sent. Both are
-    /// in Unix milliseconds.
+    /// If the object holds room state, the earliest time at which an entry's time to live (`ttl_s`)
+    /// ends. If it holds messages, the send time of the oldest one. Both are in Unix milliseconds.
     pub(crate) earliest_ms: u64,
     /// For state, when it last changed. For messages, when the newest one was sent. Both are in
     /// Unix milliseconds.
@@ -95,13 +100,17 @@ pub(crate) struct Stub {
     #[serde(with = "Since::<8>")]
     pub(crate) is_unreadable: bool,
     /// A Bloom filter of the users with data in the stored object. It lacks later changes that are
-    /// only in memory. Its salt is `checksum`, which stays the same when the object is copied.
+    /// only in memory.
+    ///
+    /// The filter's hashes are salted with the field `checksum`, which stays the same when the
+    /// object is copied under another name.
     #[serde(with = "Since::<9>")]
     pub(crate) names: NameFilter,
-    /// Shows whether the object has data from the PostgreSQL outbox.
+    /// Shows whether the object has data that the outbox relayed from PostgreSQL.
     ///
-    /// For state, it is the number of entries that the outbox wrote. For messages, it is the time
-    /// of the outbox's latest batch among them, rounded up to Unix seconds.
+    /// If the object holds room state, this is the number of entries that the outbox wrote. If it
+    /// holds messages, this is the time of the latest outbox batch that any of them came from,
+    /// rounded up to Unix seconds.
     #[serde(with = "Since::<10>")]
     pub(crate) marks: u32,
 }
@@ -129,7 +138,7 @@ pub(crate) struct Span {
     pub(crate) items: usize,
     /// The bytes that the items count against a budget.
     pub(crate) bytes: usize,
-    /// No item has a later revision. 0 if there are none.
+    /// An upper bound on the revisions of the counted entries or messages, or 0 if there are none.
     pub(crate) last: Revision,
 }
 
@@ -170,7 +179,8 @@ impl Folder {
         name.parse().ok().filter(|folder: &Self| folder.to_string() == name)
     }
 
-    /// The name of the object that proves that the storage is the right one.
+    /// The name of this folder's marker object. A server that finds the marker knows that it is
+    /// connected to the cluster's archive storage, and not to a wrong one.
     #[must_use]
     pub fn marker(self) -> String {
         format!("{self}/marker")
@@ -203,8 +213,11 @@ impl ObjectId {
         Some(Self { folder, round, number }).filter(|id| id.to_string() == name)
     }
 
-    /// Whether this is a canary: an empty object by which a cluster shows that it uses the folder
-    /// (A8, A12).
+    /// Whether this object is a *canary*: an empty object that a cluster writes to show that it is
+    /// using this archive folder.
+    ///
+    /// Canaries reveal a second cluster in the same folder, and storage that is out of date (A8 and
+    /// A12 of docs/internals/archive.md).
     #[must_use]
     pub const fn is_canary(self) -> bool {
         self.number <= u32::MAX as u64
@@ -333,9 +346,10 @@ impl Stub {
         (self.first..=self.spans[Public].last).contains(&revision) && self.spans[Public].items > 0
     }
 
-    /// The revision ranges of the object's public and of its direct messages. The oldest direct
-    /// revision is not recorded, so that range starts at the oldest public one, and only its end is
-    /// exact.
+    /// The revision ranges of the object's public messages and of its direct messages.
+    ///
+    /// The revision of the oldest direct message is not recorded. The range of direct messages
+    /// therefore starts at the revision of the oldest public message, and only its end is exact.
     pub(crate) fn ranges(&self) -> Ranges {
         self.spans.map(|span| {
             (span.items > 0).then_some(RevisionRange { first: self.first, last: span.last })
@@ -397,7 +411,7 @@ impl Archived {
         self.stub.is_unreadable
     }
 
-    /// The object's condition as the log has recorded it.
+    /// Whether the object is intact, lost or unreadable, as the replicated log has recorded it.
     #[must_use]
     pub fn condition(&self) -> Condition {
         self.stub.condition()

@@ -36,9 +36,11 @@ pub struct Endpoint {
 }
 
 impl Endpoint {
-    /// Whether the endpoint receives Rollcall's own webhook format, which can report missed events
-    /// with a gap notice. The endpoints of protocol adapters cannot, and only their names contain a
-    /// colon.
+    /// Whether the endpoint receives Rollcall's own webhook format, which has an event (a gap
+    /// notice) for reporting missed events.
+    ///
+    /// The formats of other protocols, such as Pusher's, have no such event. Their endpoints are
+    /// recognized by a colon in the name.
     fn is_native(&self) -> bool {
         !self.name.contains(':')
     }
@@ -199,8 +201,9 @@ impl Directory {
         }
     }
 
-    /// The command that advances the time of webhook events to `date_ms`, if one is needed. It is
-    /// logged before a command that has no timestamp, such as a leave.
+    /// The command that sets the timestamp for new webhook events to `date_ms`, or `None` if none
+    /// is needed. It goes into the replicated log before a command that has no timestamp of its
+    /// own, such as a leave, so that the resulting event gets the current time.
     pub(crate) fn date_command(&self, date_ms: Option<u64>) -> Option<Command> {
         let is_needed = self.dates_events() && date_ms != self.database.webhooks.date_ms;
         date_ms.filter(|_| is_needed).map(Command::ExpireRecords)
@@ -210,8 +213,9 @@ impl Directory {
         self.format() >= Format(5) && !self.database.webhooks.backlogs.is_empty()
     }
 
-    /// Prepares the state of `cluster` for a restore: its undelivered webhook events keep that
-    /// cluster's id, by which receivers deduplicate them.
+    /// Prepares a backup of `cluster` for a restore. Its undelivered webhook events keep the id of
+    /// that original cluster, because receivers use the id to recognize events that they already
+    /// have.
     #[must_use]
     pub fn taken_from(mut self, cluster: ClusterId) -> Self {
         for backlog in Arc::make_mut(&mut self.database.webhooks.backlogs) {
@@ -247,8 +251,10 @@ impl Directory {
         self
     }
 
-    /// Drops the times of undelivered webhook events, and what [`Self::taken_from`] and
-    /// [`Self::taken_at`] added, if the log format `format` is too old to store them.
+    /// Drops the data that the log format `format` is too old to store.
+    ///
+    /// That can be the times of undelivered webhook events, their original cluster's id from
+    /// [`Self::taken_from`], and the backup times from [`Self::taken_at`].
     #[must_use]
     pub fn limited_to(mut self, format: Format) -> Self {
         self.database.archive.limit_to(format);
@@ -270,6 +276,6 @@ pub const MAX_ENDPOINTS: usize = 64;
 /// Maximum number of webhook endpoints, including those no longer configured that still have a
 /// backlog.
 const MAX_BACKLOGS: usize = 4 * MAX_ENDPOINTS;
-/// How long a webhook endpoint keeps its undelivered events once the delivering server no longer
-/// configures it.
+/// How long a webhook endpoint's undelivered events are kept after the endpoint has disappeared
+/// from the configuration of the server that delivers webhooks, in milliseconds.
 const MISSING_MS: u64 = 60 * 60 * 1000;

@@ -317,7 +317,8 @@ impl Directory {
     }
 }
 
-/// The result of a deletion that was refused, found no message, or has a revision.
+/// Converts the outcome of deleting a message into the write's result. `Ok` has the deletion's
+/// revision, or `None` if the message was not found, which becomes the refusal `NotFound`.
 fn deleted(outcome: Result<Option<Revision>, Refusal>) -> Applied {
     match outcome.and_then(|revision| revision.ok_or(Refusal::NotFound)) {
         Ok(revision) => Applied::Deleted { revision },

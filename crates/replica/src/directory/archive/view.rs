@@ -1,5 +1,5 @@
-//! Everything that the [archiver](crate::archiver) may read of a published state. It changes the
-//! state only through the steps that it submits to the log.
+//! The read-only view that the [archiver](crate::archiver) has of a clone of the replicated state.
+//! The archiver changes that state only through the steps that it submits to the replicated log.
 
 use std::sync::Arc;
 
@@ -101,8 +101,9 @@ impl<'a> View<'a> {
         PerTimeline::from_fn(|it| self.0.messages().patched_span(room.history(), it, segment).bytes)
     }
 
-    /// The next archived message after `after` that has been changed or deleted in memory, so that
-    /// its object is outdated. It is public or direct, like `after`.
+    /// The id of the room's next archived message after `after` that has been changed or deleted in
+    /// memory, so that its copy in the archive is outdated. Only public messages are searched if
+    /// `after` is public, and only direct ones otherwise.
     pub(crate) fn next_changed_patch(self, room: &RoomKey, after: MessageId) -> Option<MessageId> {
         self.0.messages().next_changed_patch(room.history(), after)
     }
@@ -139,8 +140,9 @@ impl<'a> View<'a> {
         self.0.state().expiring(last, time_ms)
     }
 
-    /// Whether `Trim` commands are still reassigning rooms' state to the memory budgets of changed
-    /// room rules, or removing archived entries from memory.
+    /// Whether room state still needs `Trim`, the log command that does cleanup in bounded steps.
+    /// It moves rooms to the memory budgets of changed room rules, and removes from memory the
+    /// entries that have been archived.
     pub(crate) fn is_trimming_state(self) -> bool {
         self.0.state().is_trim_behind()
     }

@@ -46,7 +46,8 @@ pub enum Obstacle {
     MessageBudget,
     /// The room's `archive_bytes` is used up.
     ArchiveBytes,
-    /// The commit's subject holds more of `archive_bytes` than is still free.
+    /// The state of the commit's token subject already counts for more of the archive's size limit,
+    /// `archive_bytes`, than is still free.
     ArchiveShare,
     /// The commit needs a room to be loaded from the archive, and its rooms together exceed half of
     /// their `state_bytes` budget.
@@ -57,14 +58,20 @@ pub enum Obstacle {
     /// A member would store the first message of a new room, but the last eighth of `archive_bytes`
     /// is reserved for the existing rooms.
     NewRoom,
-    /// The commit's token subject would take more of `state_bytes` than is still free, with its own
-    /// entries or with the rooms that its ephemeral entries keep in memory.
+    /// The commit's token subject would take more of the memory budget `state_bytes` than stays
+    /// free.
+    ///
+    /// That counts either the subject's own entries, or the whole rooms that cannot be archived
+    /// because the subject has ephemeral entries (ones that end with their session) in them.
     StateShare,
-    /// The commit's subject would keep too much of `state_bytes` in memory with its ephemeral
-    /// entries. The archiver is not making space, so waiting would not help.
+    /// The commit's token subject would keep too much of the budget `state_bytes` from being
+    /// archived. A room must stay in memory while it has ephemeral entries (ones that end with
+    /// their session).
+    ///
+    /// The budget is not full enough for the archiver to make space, so waiting would not help.
     Pins,
-    /// The room's writes are paused while the archiver uploads it (A10). This occurs only since
-    /// format 7.
+    /// The room's writes are paused while the archiver uploads its data, so that they cannot
+    /// outdate the upload (A10 of docs/internals/archive.md). This occurs from log format 7 on.
     Held,
 }
 
@@ -73,7 +80,8 @@ pub enum Obstacle {
 pub struct Footprint<'a> {
     commit: Option<&'a Commit>,
     published: &'a [Publication],
-    /// The message that a room member sends, as opposed to the `published` ones.
+    /// The message that the write sends as a room member. Messages that it publishes without acting
+    /// as a member are in `published` instead.
     sent: Option<Sent<'a>>,
     changed: Option<Changed<'a>>,
 }
@@ -81,7 +89,8 @@ pub struct Footprint<'a> {
 /// A new message that a room stores.
 #[derive(Clone, Copy, Debug)]
 struct Sent<'a> {
-    /// The name whose room retains the message.
+    /// The username that decides which room retains the message: the recipient of a direct message,
+    /// or else the sender.
     name: &'a Username,
     data: &'a Data,
 }
@@ -171,11 +180,12 @@ impl Database {
         })
     }
 
-    /// The bytes of the commit's rooms that are already in memory, in the state budget of the rule
-    /// `owner`.
+    /// The bytes of state that the commit's rooms already have in memory, counting only the rooms
+    /// under the state budget of the room rule `owner`.
     ///
-    /// The archiver could move those rooms out while the commit's other rooms are loaded. Returns 0
-    /// if that budget has no archive, or if `format` does not count these bytes yet.
+    /// The archiver could move those rooms to the archive while the commit's remaining rooms are
+    /// loaded from it. Returns 0 if that budget has no archive, or if the log format `format` is
+    /// older than 10, the first that counts these bytes.
     fn evictable_bytes(&self, commit: &Commit, owner: &Rule, format: Format) -> usize {
         if format < admission::FORMAT_10 || !owner.is_archived() {
             return 0;
@@ -190,10 +200,11 @@ impl Database {
         rooms_of(commit).into_iter().filter(is_resident).map(|room| state.room_bytes(room)).sum()
     }
 
-    /// The number of rooms with an archive (`archive_bytes`) in which this write stores state
-    /// although the room has none in memory, or a message although it has none in memory.
+    /// The number of rooms for which this write starts new data in memory: it changes state in a
+    /// room with no state in memory, or stores a message in a room with no messages in memory.
     ///
-    /// The archiver must later upload an object for each.
+    /// Only rooms with an archive (`archive_bytes`) count. The archiver must later upload an object
+    /// for each.
     pub fn new_rooms<'a>(&self, write: impl Into<Footprint<'a>>) -> usize {
         if !self.rules().has_archive() {
             return 0;
@@ -325,9 +336,10 @@ impl Database {
     /// The size of an archived message that was copied into memory for an edit or reaction, or 0
     /// for any other message.
     ///
-    /// The copy must stay in memory until the change applies, so the budget check allows for it.
-    /// Log format 7 always counts 0. There, a message cannot grow if it never fits into the budget
-    /// beside the newest messages, which the archiver does not move.
+    /// The copy must stay in memory until the change applies, so the check of the message budget
+    /// allows for it. In log format 7 the result is always 0. In that format, a change that
+    /// enlarges a message never applies if it does not fit into the budget together with the newest
+    /// messages, which always stay in memory.
     fn lifted_bytes(&self, room: &RoomName, revision: Revision) -> usize {
         let messages = self.messages();
         let is_lifted = messages.patched(room.prefix().as_str(), revision).is_some();
@@ -335,8 +347,8 @@ impl Database {
         messages.find(room, revision).filter(|_| is_counted).map_or(0, |it| it.bytes())
     }
 
-    /// Whether members may not store messages in the room `key`, because it has none yet and
-    /// `archive_bytes` is in its last eighth.
+    /// Whether members may not store messages in the room `key`. That is so if the room has no
+    /// messages yet, and its archive has reached the last eighth of the size limit `archive_bytes`.
     fn is_closed_to_members(&self, key: &str, rule: &Rule) -> bool {
         self.archive_fill(rule).is_some_and(|archive| !admission::admits_new_room(archive))
             && !self.messages().has_in_memory(key)

@@ -39,8 +39,8 @@ pub enum Call {
         /// The revision of the message.
         revision: Revision,
     },
-    /// Revokes the tokens of a token subject. If it already has a revocation, the cutoff for the
-    /// tokens' issue time and the revocation's expiry can only increase.
+    /// Revokes the tokens of a token subject. If the subject already has a revocation, the two are
+    /// merged: the later `issued_before` and the later `until_ms` apply.
     Revoke {
         /// The token subject whose tokens are revoked.
         subject: Subject,
@@ -62,8 +62,8 @@ pub enum Call {
         revoked_at: Generation,
         /// The usernames whose registrations end.
         usernames: Vec<Username>,
-        /// Whether this is the last in the series of writes that remove the session's unauthorized
-        /// registrations after a token revocation.
+        /// Whether this is the last `Restrict` call for this session and revocation. The usernames
+        /// to remove can be spread over several calls.
         is_last: bool,
     },
     /// Declares all webhook endpoints that are configured on the server that delivers webhooks.
@@ -75,7 +75,7 @@ pub enum Call {
         /// The last delivered revision.
         through: Revision,
     },
-    /// Reserves a username prefix for a protocol adapter.
+    /// Reserves a username prefix for an adapter that serves another protocol, such as Pusher's.
     Reserve(Prefix),
     /// Replaces the data of a message in a room's history.
     Edit(#[serde(with = "OnlySince::<5>")] Edit),
@@ -108,16 +108,18 @@ pub enum Call {
     Archive(#[serde(with = "OnlySince::<6>")] Step),
     /// Adds a reaction to a message, or removes it. The result is [`Called::Edited`].
     React(#[serde(with = "OnlySince::<7>")] Box<Reaction>),
-    /// Deletes messages, without copying the archived ones into memory first.
+    /// Deletes messages for an erasure. Unlike an ordinary deletion, it does not need archived
+    /// messages to be copied into memory first.
     ///
-    /// After [`Called::Erased`], none of them remains. The result is [`Called::Conflict`] if one
-    /// has moved to another archived object since the caller read it.
+    /// If the result is [`Called::Erased`], none of the listed messages remains. The result is
+    /// [`Called::Conflict`] if one has moved to another archived object since the caller read it.
     EraseMessages(#[serde(with = "OnlySince::<8>")] ErasedMessages),
     /// Deletes all messages and state of a room at one revision. The result is [`Called::Deleted`].
     ///
-    /// If the room has already been erased since `began`, nothing is deleted. The result is then
-    /// [`Called::Done`] if the room has newer data, and [`Called::NotFound`] if it is empty. A log
-    /// before format 9 returns the latter for every empty room.
+    /// If the room has already been erased since the revision `began`, nothing is deleted. The
+    /// result is then [`Called::Done`] if the room has newer data, and [`Called::NotFound`] if it
+    /// is empty. Before log format 9, every empty room gives `NotFound`, whether or not it was
+    /// erased.
     EraseRoom {
         /// The room, without its nested rooms.
         #[serde(with = "OnlySince::<8>")]
@@ -127,10 +129,12 @@ pub enum Call {
         #[serde(with = "Since::<9>")]
         began: Option<Revision>,
     },
-    /// Drops ended sessions; see [`crate::Directory::forget_sessions`].
+    /// Drops the records of ended sessions, including their stored write results, to erase a user's
+    /// data or to free memory; see [`crate::Directory::forget_sessions`].
     ForgetSessions(#[serde(with = "OnlySince::<8>")] Forgotten),
-    /// Stores a batch of an import. The result is [`Called::Done`], or [`Called::Conflict`] if the
-    /// batch does not continue where the import has stopped, or does not fit.
+    /// Stores one batch of an import's records. The result is [`Called::Done`]. It is
+    /// [`Called::Conflict`] if the batch does not start where the previous one ended, or if its
+    /// data does not fit.
     Import(#[serde(with = "OnlySince::<8>")] Box<Import>),
     /// Deletes state entries of a room, and gives the subscribers to its state a new snapshot.
     ///
@@ -150,8 +154,9 @@ pub enum Call {
         /// block.
         until_ms: u64,
     },
-    /// Changes the marks that identify the keys written by the PostgreSQL outbox, or the cluster's
-    /// record of the outbox's database.
+    /// A bookkeeping step of the outbox, which relays writes from a PostgreSQL database. It flags
+    /// state keys as written by the outbox, cleans up after a restore of that database, or updates
+    /// what the cluster has recorded about the database.
     Outbox(#[serde(with = "OnlySince::<10>")] Box<OutboxStep>),
 }
 
@@ -194,13 +199,15 @@ pub enum Called {
     Done,
     /// The room's history has no such message, or the webhook endpoint no such event.
     NotFound,
-    /// Not applied: the idempotency key was used with another body, or a step of the archive, an
-    /// erasure or an import does not match the current state.
+    /// The call was not applied. Either its idempotency key was already used with another request
+    /// body, or the call belongs to archiving, an erasure or an import, and the state is not as the
+    /// call expected.
     Conflict,
-    /// Not applied: the call's [`Limit`](crate::operation::Limit) is reached.
+    /// The call was not applied, because a capacity [`Limit`](crate::operation::Limit) is reached.
+    /// The kind of call determines which limit that is.
     Full,
-    /// An earlier entry revoked the call's token; not applied. Only a call with a [`Token`] has
-    /// this result.
+    /// The call was not applied, because an earlier log entry revoked the JWT that authorized it.
+    /// Only a call that carries a [`Token`] can have this result.
     Revoked,
     /// The message was edited.
     Edited {
@@ -230,7 +237,8 @@ pub enum Called {
         #[serde(with = "OnlySince::<8>")]
         count: u32,
     },
-    /// A limit refuses the reaction. Format 7 has [`Called::Full`] instead.
+    /// The reaction would exceed a limit on the number or size of a message's reactions. In log
+    /// format 7, the result is [`Called::Full`] instead.
     ReactionLimit(#[serde(with = "OnlySince::<8>")] ReactionLimit),
 }
 
@@ -250,11 +258,14 @@ pub struct CallId {
 pub struct Submitted {
     /// The call's id, which is the same in all attempts.
     pub id: CallId,
-    /// The sending process's lowest unanswered call number. Results stored for lower numbers can be
-    /// dropped.
+    /// The lowest call number for which the sending server process still awaits an answer. That
+    /// process will not retry calls with lower numbers, so their stored results can be dropped.
     pub floor: u64,
     /// The log index of the last command that the sending server had applied when it first
-    /// submitted this write.
+    /// submitted this call.
+    ///
+    /// If stored results of later log entries have been evicted, this call's may be among them. The
+    /// attempt is then ignored, so that the call cannot be applied twice.
     pub since: Index,
     /// The time in Unix milliseconds, set by the leader or the gateway.
     pub at_ms: u64,

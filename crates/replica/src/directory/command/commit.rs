@@ -26,11 +26,12 @@ pub struct Commit {
     /// The name of the room member on whose behalf the changes are made, without the `<room>/`
     /// prefix.
     pub by: Option<Username>,
-    /// The token subject whose share of the state budget the changed entries count against. Only
-    /// the commit of a member without the `publish` permission has one.
+    /// The token subject whose share of the state budget the changed entries count against. It is
+    /// set only if a room member makes the commit without having the `publish` permission.
     #[serde(with = "Since::<6>")]
     pub subject: Option<Subject>,
-    /// The outbox batch that the commit comes from. Other commits have none.
+    /// If the outbox relayed this commit from a PostgreSQL database, the batch of database writes
+    /// that it came from. `None` for all other commits.
     #[serde(with = "Since::<10>")]
     pub provenance: Option<Box<Provenance>>,
 }
@@ -69,7 +70,7 @@ pub enum Mutation {
     /// Removes the state entry, if it exists.
     Delete,
     /// Adds to the entry's integer, which counts as 0 if the entry is absent. Subscribers and
-    /// webhooks receive the result as a `Set`.
+    /// webhooks do not receive the increment, but a `Set` of the entry to the sum.
     Increment(#[serde(with = "OnlySince::<6>")] i64),
 }
 
@@ -78,8 +79,8 @@ pub enum Mutation {
 pub struct Uncommitted {
     /// The check that made the room state transaction fail.
     pub cause: Cause,
-    /// The position in the transaction of the precondition that failed for [`Cause::Condition`],
-    /// and otherwise of the change that failed.
+    /// The position, within the commit, of the item that failed. It is an index into the commit's
+    /// `conditions` if `cause` is [`Cause::Condition`], and otherwise into its `changes`.
     pub index: u32,
 }
 
@@ -106,14 +107,16 @@ pub enum Cause {
     MemberBytes,
     /// The state of the rooms that share a size limit would exceed that limit, `state_bytes`.
     BudgetBytes,
-    /// The session would own too many ephemeral state entries.
+    /// The session would own too many ephemeral state entries, which are those that are deleted
+    /// when the session ends.
     Ephemeral,
     /// The commit's token subject would hold more than its share of `state_bytes`. Commits have a
     /// subject only from log format 6 on.
     ShareBytes,
     /// The commit increments a value that is not a safe integer.
     NotInteger,
-    /// An increment of this value would leave the range of safe integers.
+    /// The sum of an increment and the entry's current value, given here, would be outside the
+    /// range of integers that JavaScript represents exactly (safe integers).
     Overflow(#[serde(with = "OnlySince::<6>")] i64),
 }
 

@@ -15,11 +15,12 @@ use crate::Format;
 pub(crate) type Digest = NonZeroU64;
 
 impl Write {
-    /// The digest of this write, if a log in `format` stores digests.
+    /// The hash by which a retry of this write is recognized, or `None` if the log format `format`
+    /// is too old to store such hashes.
     ///
-    /// Snapshots contain digests, so the hashed bytes must never change: they are the write's
-    /// encoding in format 5, or in the first later one that can express it, without the parts that
-    /// can differ between attempts.
+    /// Snapshots contain these hashes, so the hashed bytes must never change. They are the write's
+    /// encoding in format 5, or in the first later format that can express the write, without the
+    /// fields that can differ between attempts.
     pub(crate) fn digest(&self, format: Format) -> Option<Digest> {
         if format < SINCE {
             return None;
@@ -33,8 +34,9 @@ impl Write {
                 (presence.ip, *issued_at_s) = (None, None);
             }
             Self::SendMessage { after, .. } => *after = None,
-            // Exclude the `last_only` option from the hash. It depends on the receiving server's
-            // Pusher configuration, so it can differ in a retry.
+            // Exclude from the hash the `last_only` option, by which a message evicts its room's
+            // earlier ones. The server that receives the request sets it from its own Pusher
+            // configuration, so it can differ in a retry.
             Self::Publish { publication, after, .. } => {
                 (publication.options.last_only, *after) = (false, None);
             }
@@ -45,15 +47,17 @@ impl Write {
                         .iter_mut()
                         .for_each(|it| it.options.last_only = false);
                 }
-                // Exclude the subject from the hash. It can differ in a retry, because it depends
-                // on the token and on the log's format.
+                // Exclude from the hash the token subject whose share of the state budget the
+                // commit counts against. Whether it is set depends on the token and on the log's
+                // format, so it can differ in a retry.
                 if commit.subject.is_some() {
                     Arc::make_mut(commit).subject = None;
                 }
                 *after = None;
             }
-            // Exclude the permission to edit or delete from the hash. It can differ in a retry,
-            // because it depends on the token and on whether the server still found the message.
+            // Exclude from the hash whether the client acts as the message's author or as a
+            // publisher. That can differ in a retry, because it depends on the token, and on
+            // whether the server that received the request still found the message.
             Self::Edit { editor, after, .. } => (*editor, *after) = (Editor::Publisher, None),
             Self::React { member, after, .. } => (*member, *after) = (None, None),
             Self::DeleteOwn { room, revision, .. } => {

@@ -17,7 +17,8 @@ use crate::{Change, Event, StoredMessage};
 /// Messages of one room or token subject that [`Call::EraseMessages`] deletes.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct ErasedMessages {
-    /// The key of the room's or the subject's history.
+    /// Identifies the message history that holds the messages: a room's, or that of a token
+    /// subject's notifications.
     pub(crate) history: RoomKey,
     /// The archived object from which the erasure read the messages, or `None` if they were in
     /// memory.
@@ -50,8 +51,9 @@ pub struct ErasedState {
 /// The entries of an [`ErasedState`].
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum ErasedEntries {
-    /// All entries, archived or not, and the records of imports into the room. Webhooks get a gap
-    /// notice.
+    /// All of the room's state entries, archived or not, and the records of earlier imports into
+    /// the room. Webhooks get one notice that events are missing (a gap), instead of an event per
+    /// entry.
     ///
     /// Nothing is deleted if the room's whole state has already been erased since this erasure
     /// began, so that a delayed call does not delete newer data.
@@ -61,10 +63,11 @@ pub enum ErasedEntries {
     Listed(Vec<StateKey>),
 }
 
-/// Announces in the log that an erasure has started, and which data it selects.
+/// Announces in the replicated log that an erasure has started, and which data it selects.
 ///
 /// An erasure finds data by scanning the current state. That misses the copies that webhook
-/// receivers have, and those in each server's history of recent changes.
+/// receivers have, and those in each server's history of recent changes. This announcement notifies
+/// the receivers, and keeps servers from replaying those changes.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct AnnouncedErasure {
     /// The selected data.
@@ -112,8 +115,9 @@ impl Call {
 
 impl AnnouncedErasure {
     /// Whether a past change may carry content that this erasure selects, and so must not be
-    /// replayed. The changed entry or message may be long gone, so this looks only at the change
-    /// itself.
+    /// replayed to a resuming subscription.
+    ///
+    /// The changed entry or message may no longer exist, so this looks only at the change itself.
     #[deny(clippy::wildcard_enum_match_arm, clippy::match_wildcard_for_single_variants)]
     pub(crate) fn covers(&self, change: &Change) -> bool {
         let filter = &self.filter;
@@ -165,7 +169,8 @@ impl From<&StoredMessage> for Envelope {
     }
 }
 
-/// Divides items among log entries.
+/// Divides `items` into batches that each fit one log entry, as limited by `BATCH_ITEMS` and
+/// `BATCH_BYTES`.
 pub(crate) fn batches<T: Serialize>(items: impl IntoIterator<Item = T>) -> Vec<Vec<T>> {
     let mut batches = Vec::<Vec<T>>::new();
     let mut total = 0;

@@ -18,7 +18,7 @@ pub struct Import {
     pub source: ImportSource,
     /// How many records of the import's input for this room or subject precede this batch.
     pub position: u64,
-    /// The operator's choices.
+    /// The flags that the operator passed to `rollcall import`.
     pub options: ImportOptions,
     /// The number of records in this batch, including skipped ones.
     pub(in crate::directory) records: u64,
@@ -35,7 +35,7 @@ pub struct Import {
 /// notifications.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct ImportSource {
-    /// The key of the message history.
+    /// The room, or the token subject's notification history, into which the records are imported.
     pub room: RoomKey,
     /// A hash of all records that the input has for this room or subject.
     pub hash: [u8; 16],
@@ -44,7 +44,7 @@ pub struct ImportSource {
 /// The flags of `rollcall import`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct ImportOptions {
-    /// Whether a room may already have data.
+    /// Whether the import may add to a room that already has data.
     pub append: bool,
     /// Whether webhook events are queued.
     pub webhooks: bool,
@@ -89,8 +89,9 @@ impl Import {
         }
     }
 
-    /// The empty first batch of an import that replaces a room's state. It erases the existing
-    /// state, but only once for each `source`.
+    /// The empty first batch of an import that replaces a room's state. Applying it erases the
+    /// existing state, but only once for each `source` (the room and a hash of the records to
+    /// import).
     #[must_use]
     pub fn opening(source: ImportSource) -> Self {
         Self { replaces: true, ..Self::new(source, 0, ImportOptions::default()) }
@@ -111,8 +112,9 @@ impl Import {
         self.records += 1;
     }
 
-    /// The commit that sets the batch's entries, without their lifetimes and subjects. Unless the
-    /// import replaces the state, the commit requires each key to be absent.
+    /// A commit that sets the batch's state entries, leaving out their expiry times and token
+    /// subjects. Unless the import replaces the room's state, the commit requires each key to be
+    /// absent.
     #[must_use]
     pub fn commit(&self) -> Commit {
         let set = |entry: &ImportedEntry| {
@@ -127,7 +129,8 @@ impl Import {
         }
     }
 
-    /// The size of the lists in memory, without the strings that they refer to.
+    /// The memory that the vectors `entries` and `messages` take, without the strings that their
+    /// items refer to.
     pub(super) fn list_bytes(&self) -> usize {
         size_of_val(&self.entries[..]) + size_of_val(&self.messages[..])
     }

@@ -13,8 +13,9 @@ use serde::{Deserialize, Serialize};
 /// so that they can be found if that database is restored to an earlier state.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Provenance {
-    /// When the outbox's relay took this batch of writes, which a later relay may read again. Each
-    /// batch has a later time than the one before.
+    /// When the outbox took this commit's batch of writes from PostgreSQL, in Unix microseconds.
+    /// Each batch has a later time than the one before. A later run of the outbox's relay task may
+    /// read the same batch again.
     pub batch_us: u64,
     /// The transaction of each of the commit's messages.
     pub transactions: Vec<Transaction>,
@@ -51,12 +52,12 @@ pub enum OutboxStep {
     Locate {
         /// The database's hosts and name.
         address: String,
-        /// The time of a batch of writes that the database is known to have. If it later shows an
-        /// earlier time, it has lost writes.
+        /// The time of a batch of writes that the PostgreSQL database is known to contain. If the
+        /// database later reports an earlier time for its latest batch, it has lost writes.
         batch_us: u64,
     },
-    /// Marks entries as written by the outbox. This is for entries from before log format 10, which
-    /// introduced such marks. It takes no revision.
+    /// Flags state entries as written by the outbox. This is for entries from before log format 10,
+    /// which introduced that flag (the mark). The step does not advance the cluster's revision.
     MarkKeys {
         /// The room of the entries.
         room: RoomName,
@@ -66,24 +67,27 @@ pub enum OutboxStep {
     /// Records that `MarkKeys` has now marked every entry that the outbox wrote before the log had
     /// marks.
     FinishMarking,
-    /// Deletes keys that the outbox's database has lost in a restore. A key that is no longer
-    /// marked as written by the outbox stays.
+    /// Deletes state keys from the cluster because the PostgreSQL database that wrote them was
+    /// restored to a time before those writes. A key stays if it is no longer flagged as written by
+    /// the outbox.
     Sweep {
         /// The room of the keys.
         room: RoomName,
-        /// The keys that the database has lost.
+        /// The state keys to delete from the cluster, because the restored PostgreSQL database
+        /// lacks the writes that set them.
         keys: Vec<StateKey>,
-        /// The cluster's `OutboxRecord::newest_us` when these keys were chosen for deletion.
+        /// The time of the latest batch that the cluster had seen from PostgreSQL
+        /// (`OutboxRecord::newest_us`) when these keys were chosen for deletion.
         ///
-        /// If it has changed since, another relay may have set the keys again, so nothing is
-        /// deleted and the result is `NotFound`.
+        /// If that time has changed since, the outbox has relayed further writes, which may have
+        /// set the keys again. Nothing is then deleted, and the result is `NotFound`.
         newest_us: u64,
     },
-    /// Stops the replay of past state changes, after the outbox's database was restored to an
-    /// earlier state.
+    /// Stops servers from replaying past state changes to subscribers, after the outbox's
+    /// PostgreSQL database was restored to an earlier state.
     ///
     /// A subscriber that resumes from an earlier revision gets a gap instead. The past changes
-    /// carry values that the database has lost, even for keys that it still has.
+    /// carry values from writes that the restore has undone, even for keys that still exist.
     EndReplays,
 }
 
@@ -94,7 +98,8 @@ impl Provenance {
 }
 
 impl OutboxStep {
-    /// The size of the lists in memory, without the strings that they refer to.
+    /// The memory that this step's vector of keys takes, without the strings that its items refer
+    /// to.
     pub(super) fn list_bytes(&self) -> usize {
         match self {
             Self::MarkKeys { entries, .. } => size_of_val(&entries[..]),

@@ -1,10 +1,12 @@
 //! Keeps a message with a wrong timestamp from affecting the expiry of others.
 //!
-//! A message that is dated too early expires only after the older messages of its timeline (its
-//! room's public messages, or its direct ones). One that is dated too late stays at the front of
-//! its retention queue, which other rooms share, and keeps the messages behind it from expiring.
-//! The leader therefore scans for those. An index by time would find them too, but would cost
-//! memory and time for every message.
+//! A message that is dated too early expires only after the messages that precede it in its
+//! timeline (its room's public messages, or its direct ones).
+//!
+//! A message that is dated too late stays at the front of its retention queue, from which messages
+//! expire in order and which other rooms share. It keeps the messages behind it from expiring, so
+//! the leader scans for expired messages that are stuck in this way. An index by time would find
+//! them too, but would cost memory and time for every message.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,7 +28,8 @@ pub struct Overdue {
     by_ms: u64,
 }
 
-/// The leader's or coordinator's search for expired messages that [`Command::Trim`] does not reach.
+/// The leader's or coordinator's search for expired messages that [`Command::Trim`] does not evict,
+/// because an unexpired message with a wrong timestamp is queued before them.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct OverdueScan {
     after: Revision,
@@ -106,7 +109,8 @@ impl Messages {
     }
 }
 
-/// How long the scan leaves an expired message to [`Command::Trim`], which normally evicts it.
+/// How long after a message's expiry the scan for stuck messages still ignores it, in milliseconds.
+/// Normally [`Command::Trim`] evicts the message within this time.
 const MARGIN_MS: u64 = 5000;
 /// The pause between two scans of all messages.
 const PAUSE: Duration = Duration::from_secs(30);

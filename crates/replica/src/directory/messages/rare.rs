@@ -27,7 +27,8 @@ impl StoredMessage {
         self.rare.as_ref()?.except.as_ref()
     }
 
-    /// When a message with an earlier `sent_at_ms` was imported, in Unix milliseconds.
+    /// For an imported message, the time of its import in Unix milliseconds, if that is later than
+    /// its original send time `sent_at_ms`.
     #[must_use]
     pub fn imported_at_ms(&self) -> Option<u64> {
         self.rare.as_ref()?.imported_at_ms

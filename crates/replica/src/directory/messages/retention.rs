@@ -1,9 +1,9 @@
 //! Stores messages and evicts them by size and age.
 //!
 //! With room rules, retention is *fair*. When a budget is full, its newest messages, up to half of
-//! the limit, are exempt from eviction. The room with the most bytes among the other messages loses
-//! one. Until the log has room rules, the oldest message of all is evicted, as in releases without
-//! them.
+//! the limit, are exempt from eviction. Among the older messages, the room with the most bytes
+//! loses one. Until a leader has written room rules to the replicated log, the oldest message of
+//! any room is evicted, as in releases without room rules.
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -116,17 +116,18 @@ impl Messages {
             self.change_patch(&key, stored.id(), None, deletion);
             return;
         }
-        // Record the deletion of a direct message. The archiver may be uploading a copy of it, and
-        // that upload must be refused, or the message would come back. A deletion event cannot
-        // serve as this record, because a room without a name gets none.
+        // Record the deletion of a direct message. The archiver may be uploading a copy of the
+        // message, and that upload must be refused, or the message would come back. The deletion
+        // event for subscribers cannot serve as this record, because no such event exists for a
+        // room without a valid name.
         if stored.timeline() == Direct {
             self.record_direct_deletion(&key, deletion);
         }
         self.update_idle(&key);
     }
 
-    /// Evicts the messages that precede `stored` in its room, even if `stored` was too large to
-    /// retain.
+    /// Evicts the earlier messages of the room of `stored`, as for a Pusher cache channel, which
+    /// keeps only its last message. This happens even if `stored` itself was too large to retain.
     pub(crate) fn keep_only(&mut self, stored: &StoredMessage) {
         for _ in 0..TRIMMED_AT_ONCE {
             let Some(oldest) = self.oldest_except(stored, stored.message.revision) else { return };
@@ -262,7 +263,8 @@ impl Messages {
         let key = stored.history_key();
         let bytes = stored.bytes();
         let is_fair = self.is_fair;
-        // Calling only `room_mut` would search for an existing room twice.
+        // Look the room up directly, and call `room_mut`, which creates a missing room, only if
+        // that fails. `room_mut` would search the map twice for a room that exists.
         let room = match self.rooms.get_mut(&key) {
             Some(room) => Arc::make_mut(room),
             None => self.room_mut(&key),
@@ -317,11 +319,13 @@ impl Messages {
         Some(budget)
     }
 
-    /// Evicts messages after `stored` added `added` bytes to its room and to its budget.
+    /// Evicts messages after the message `stored` added `added` bytes to its room and to its
+    /// budget.
     ///
     /// This frees only about as much as was added, so that the work stays proportional to the
-    /// message's size. An excess caused by a change of the room rules is left to
-    /// [`Messages::trim`]. An edited message is never evicted for its own growth.
+    /// message's size. If changed room rules have left the room or budget further over its limit,
+    /// [`Messages::trim`] evicts the rest later. If an edit enlarged `stored`, only other messages
+    /// are evicted.
     fn make_space(
         &mut self,
         stored: &StoredMessage,
@@ -531,6 +535,6 @@ fn oldest_beside(rooms: &super::Rooms, stored: &StoredMessage) -> Revision {
 /// The maximum number of messages that one log command evicts or sorts into retention queues: a few
 /// milliseconds of work.
 pub(crate) const TRIMMED_AT_ONCE: usize = 4096;
-/// How long an expired message may await eviction, in milliseconds, before the usual one eviction
-/// step per second counts as too slow.
+/// How long an expired message may await eviction, in milliseconds, before eviction counts as
+/// behind. Eviction steps, which normally run once per second, then follow each other quickly.
 const OVERDUE_MS: u64 = 2_000;

@@ -1,7 +1,8 @@
-//! The facts of each operation: request, format, ordering, member, size, erasure, storage and
-//! limit.
+//! The properties of each kind of write, such as its request kind, oldest log format, ordering,
+//! acting member and size, and how erasure, the archive and limits concern it.
 //!
-//! Its cost is in `command/cost.rs`, and the archived data that it needs in `archive/writes.rs`.
+//! A write's cost for rate limits is in `command/cost.rs`, and the archived data that it needs is
+//! in `archive/writes.rs`.
 
 use rollcall_shared::id::{Device, RequestId, RoomName, Username};
 use rollcall_shared::limits::USERNAME_BYTES;
@@ -83,9 +84,10 @@ impl<'a> Operation<'a> {
             | Self::DeleteForUser
             | Self::SkipWebhook => Format(5),
             Self::React { .. } => Format(7),
-            // These operations are never a session's write, so no stored hash depends on their
-            // format and it may change. They are only submitted to a log that already serves
-            // requests.
+            // A hash for recognizing retries is computed in a write's oldest format, but only for
+            // the writes of sessions. These operations never come from a session, so the format
+            // returned for them may change. They are only submitted once the log's format is recent
+            // enough to serve requests.
             Self::Archive(_) | Self::Erase | Self::Import => Format::OLDEST_SERVED,
         }
     }
@@ -152,8 +154,8 @@ impl<'a> Operation<'a> {
         }
     }
 
-    /// The registration that the write changes or that its refusal names. For a direct message, it
-    /// is the recipient's.
+    /// The username and device that the write changes, or that an error about the write names. For
+    /// a direct message, the username is the recipient's.
     #[must_use]
     pub fn registration(self) -> Option<(Username, Device)> {
         let (username, device) = match self {
@@ -241,8 +243,8 @@ impl<'a> Operation<'a> {
         }
     }
 
-    /// Whether clients can cause floods of this operation, so that it must leave space in queues
-    /// for the other kinds.
+    /// Whether clients can send this kind of write in floods, as with messages. Such writes may not
+    /// fill a queue completely, so that space remains for the other kinds, such as joins.
     pub(crate) fn is_bulk(self) -> bool {
         match self {
             Self::Send { .. }
@@ -269,8 +271,8 @@ impl<'a> Operation<'a> {
         }
     }
 
-    /// Whether the operation carries or removes a message or state value, which an erasure must
-    /// then remove from disk.
+    /// Whether the operation carries or removes a message or a state value. If so, erasing user
+    /// data must also remove that content from the disk.
     pub(crate) fn needs_erasure(self) -> bool {
         match self {
             Self::Send { .. }
@@ -384,8 +386,8 @@ impl<'a> Operation<'a> {
         }
     }
 
-    /// The limit that has been reached if this operation, as a call, returns `Called::Full`. That
-    /// stored result does not name the limit itself.
+    /// Which limit has been reached if this operation, submitted as a call (a write outside any
+    /// session), returns `Called::Full`. That result does not name the limit itself.
     pub(crate) const fn call_limit(self) -> Option<Limit> {
         match self {
             Self::Publish { .. } | Self::Commit { .. } => Some(Limit::IdempotencyKeys),

@@ -25,10 +25,11 @@ pub struct Filter {
     /// Selects only the messages sent at or after this time, in Unix milliseconds, and no reactions
     /// or state. `user` then matches only the sender.
     pub sent_since_ms: Option<u64>,
-    /// Selects only the keys that the PostgreSQL outbox has written, and the messages that it
-    /// relayed in batches after this time.
+    /// Selects only data that the outbox relayed from PostgreSQL: all state keys that it wrote, and
+    /// its messages from batches after this time, in Unix microseconds.
     ///
-    /// The log does not store this field, because such a filter is never announced as an erasure.
+    /// The replicated log does not store this field. The log has filters only in the entries that
+    /// announce an erasure, and a filter with this field is never announced.
     #[serde(skip)]
     pub marked_after_us: Option<u64>,
 }
@@ -61,10 +62,11 @@ impl Filter {
     /// The plausible times in Unix milliseconds, which are the years 1973 to 5138.
     const TIMES_MS: Range<u64> = 100_000_000_000..100_000_000_000_000;
 
-    /// Combines the parameters of a request.
+    /// Builds a filter from the parameters of an export or erasure request.
     ///
     /// # Errors
-    /// Both `room` and `prefix` are given, or `user` is `server` and neither of them is given.
+    /// Both `room` and `prefix` are given, or `user` is `server` and neither `room` nor `prefix` is
+    /// given.
     pub fn new(
         room: Option<RoomName>,
         prefix: Option<Prefix>,
@@ -102,10 +104,11 @@ impl Filter {
         }
     }
 
-    /// Applies the parameter `sent_since_ms`.
+    /// Applies the request parameter `sent_since_ms`, which selects only messages sent since then.
     ///
     /// # Errors
-    /// The time is in another unit. Seconds would select every message, and microseconds none.
+    /// The value is implausible as Unix milliseconds. A time in seconds would select every message,
+    /// and one in microseconds none.
     pub fn with_time(self, sent_since_ms: Option<u64>) -> Result<Self, Error> {
         if let Some(time) = sent_since_ms.filter(|time| !Self::TIMES_MS.contains(time)) {
             let message = format!("sent_since_ms must be a time in Unix milliseconds, got {time}");
@@ -127,8 +130,10 @@ impl Filter {
         member_name(username).is_some_and(|name| name == user.as_str())
     }
 
-    /// Whether the filter selects this room or subject. A scan does not call this, but walks a
-    /// range of keys, so the two ways of selecting can be checked against each other.
+    /// Whether the filter selects this room, or this subject's notifications.
+    ///
+    /// A scan does not call this method, but finds its rooms by walking a range of keys. The two
+    /// ways of selecting can therefore be checked against each other.
     #[must_use]
     pub fn has_place(&self, place: &Place) -> bool {
         match place {

@@ -1,6 +1,8 @@
 //! Defines the snapshot records for the state that writes without a session create: their stored
-//! results, idempotency keys, token revocations, reserved username prefixes and webhooks. Room
-//! state, the archive, the servers' configured rules and the choices of a restore follow them.
+//! results, idempotency keys, token revocations, reserved username prefixes and webhooks.
+//!
+//! Further records hold room state, the archive, the room rules in each server's configuration, and
+//! the options with which an operator restored the cluster from a backup.
 
 use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
@@ -43,9 +45,10 @@ pub(super) enum Record {
     StateRoom(#[serde(with = "OnlySince::<5>")] RoomName, u64),
     /// The bytes of state that a subject holds in a room.
     StateHolding(#[serde(with = "OnlySince::<6>")] Holding, usize),
-    /// The archive's folder and counters. After a change of the room rules, each rule's archived
-    /// bytes are recounted room by room. The second field is then the first room that is not
-    /// counted yet.
+    /// The name of the archive's folder in its storage, and the archive's counters.
+    ///
+    /// After a change of the room rules, each rule's archived bytes are recounted room by room.
+    /// During that recount, the second field is the first room that is not counted yet.
     Archive(#[serde(with = "OnlySince::<6>")] Arc<Head>, Option<RoomKey>),
     /// A stub (the record of an archived object), and its position among the room's archived
     /// message objects.
@@ -140,8 +143,9 @@ impl Directory {
         &'a self,
         place: &'a RecordPlace,
     ) -> impl Iterator<Item = Record> + 'a {
-        // Snapshot records are ordered by kind. Kinds before the cursor are skipped, and the kind
-        // that the cursor points into resumes after the cursor.
+        // Snapshot records are ordered by kind, such as revocations or webhooks. To continue from
+        // the cursor `place`, skip the earlier kinds entirely, and within the cursor's own kind
+        // skip the records up to the cursor.
         let is_due = move |record: &Record| record.place() > *place;
         macro_rules! section {
             ($variant:ident($key:ty), $map:expr) => {{

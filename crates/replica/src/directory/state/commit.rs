@@ -1,5 +1,5 @@
-//! Checks a commit against the state, computes its entries, and stores all of them or none. Its
-//! limits are in `admission`.
+//! Checks a commit against the room state, computes the resulting entries, and stores all of them
+//! or none. The module `admission` checks the size limits.
 
 use std::collections::btree_map::Entry as Slot;
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,7 +18,8 @@ use crate::fault::{Fault, planted};
 
 /// Why a commit changed nothing.
 pub(in crate::directory) enum Failure {
-    /// The commit is refused for good. Unlike `Blocked`, the refusal is the commit's final result.
+    /// The commit is refused, and that is its final result. A `Blocked` commit, in contrast, may be
+    /// submitted again.
     Refused(Uncommitted),
     Blocked(Blocked),
 }
@@ -76,8 +77,11 @@ impl Directory {
         Ok((first, values))
     }
 
-    /// Assigns a revision to each state change of one transaction, and passes the change to
-    /// webhooks and subscribers. Each increment becomes a `Set` of the next of `values`.
+    /// Assigns a revision to each state change of one commit, and passes the change to webhooks and
+    /// subscribers.
+    ///
+    /// `values` has the result of each increment, in order. An increment is passed on as a `Set` of
+    /// the entry to that result.
     pub(super) fn announce(
         &mut self,
         changes: &[(EntryId, Mutation)],

@@ -1,5 +1,6 @@
-//! The marks that identify the keys that the outbox has set. After a restore of the outbox's
-//! database, they show which keys may have to be deleted.
+//! Flags (marks) the state keys that the outbox has set when relaying writes from PostgreSQL. If
+//! that database is restored to an earlier state, the marks show which keys may have to be deleted
+//! from the cluster.
 
 use std::sync::Arc;
 
@@ -10,8 +11,9 @@ use super::{RoomStates, StateVersion, StoredEntry};
 use crate::command::{Commit, EntryId};
 
 impl Commit {
-    /// Whether a `Set` in this commit marks the entry as written by the outbox. That holds for
-    /// every commit from the outbox, except in the room where its relay stores its own cursor.
+    /// Whether a `Set` of the entry `id` in this commit flags it as written by the PostgreSQL
+    /// outbox. That holds for every commit from the outbox, except in `OUTBOX_ROOM`, where the
+    /// outbox saves its own read position.
     pub(super) fn marks(&self, id: &EntryId) -> bool {
         self.provenance.is_some() && id.room.as_str() != OUTBOX_ROOM
     }

@@ -1,5 +1,6 @@
-//! Predicts whether the log would accept commits. A writer can thus find many refusals without
-//! spending a log entry on each. Nothing here is replicated.
+//! Predicts whether commits would be accepted if they were submitted to the replicated log. A
+//! writer can thus find many refusals without spending a log entry on each. Nothing here is
+//! replicated.
 
 use rollcall_shared::id::RoomName;
 
@@ -10,8 +11,9 @@ use crate::directory::Database;
 use crate::operation::Rejection;
 
 impl Database {
-    /// Applies the changes of a commit without conditions to this private clone of the state. Its
-    /// messages are checked, but not stored.
+    /// Tries out a commit that has no conditions, by applying its state changes to `self`, which
+    /// must be the caller's private clone of the state. The commit's messages are checked, but not
+    /// stored.
     ///
     /// # Errors
     /// The log would reject the commit in this state. Nothing has changed.

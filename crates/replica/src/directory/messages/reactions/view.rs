@@ -59,8 +59,9 @@ impl StoredMessage {
     }
 }
 
-/// Summarizes reactions. Every key gets its count. The keys then take turns in listing one more
-/// name, for as long as the summary stays within [`SUMMARY_BYTES`].
+/// Summarizes a message's reactions. Each kind of reaction, such as one emoji, gets its count. The
+/// names of those who reacted are then added, one for each kind in turn, for as long as the summary
+/// stays within [`SUMMARY_BYTES`].
 fn summarize(lines: &[Line<'_>], reader: Option<&str>) -> ReactionSummary {
     let count = |line: &Line<'_>| {
         let is_own = reader.is_some_and(|name| line.has(name));
@@ -82,6 +83,7 @@ fn summarize(lines: &[Line<'_>], reader: Option<&str>) -> ReactionSummary {
     keys.into()
 }
 
-/// The size up to which a summary lists names. Including the field's name, summaries of this size
-/// add less than 30 kB to a page of 50 messages.
+/// The size in bytes up to which a summary of a message's reactions lists who reacted. Including
+/// the name of their JSON field, summaries of this size add less than 30 kB to a page of 50
+/// messages.
 const SUMMARY_BYTES: usize = 576;
