@@ -72,9 +72,9 @@ impl Reloader {
         }
 
         if access.rooms.has_archive() {
-            // Check the archive's location again. The setting cannot change without a restart, but
-            // servers may have been added to the cluster since, and the location must suit them
-            // too.
+            // Check again that the archive's location suits all servers of the cluster. The
+            // location cannot change without a restart, but servers may have been added since this
+            // one started.
             let cluster = service.upgrade().map(|service| service.backend.cluster());
             let peers = cluster
                 .iter()
@@ -94,8 +94,11 @@ impl Reloader {
         Ok(())
     }
 
-    /// Lets the server check whether its settings differ from `file`. `read` also returns the
-    /// changed keys that need a restart. Call it once, before [`Server::run`]. Not a stable API.
+    /// Lets the server detect that its configuration file, `file`, differs from the settings in
+    /// use. `read` must load the configuration, and return it with the changed keys that need a
+    /// restart.
+    ///
+    /// Call this once, before [`Server::run`]. Not a stable API.
     #[doc(hidden)]
     pub fn set_source(
         &self,
@@ -138,8 +141,9 @@ impl Server {
         errors.chain(access).chain(webhooks).chain(secret).chain(log).collect()
     }
 
-    /// Further problems for a configuration check: a certificate outside its validity period, which
-    /// does not prevent a start, and an unusable data directory. Modifies nothing.
+    /// The problems that a configuration check reports in addition to those from `faults`: a
+    /// certificate outside its validity period, which does not prevent a start, and an unusable
+    /// data directory. Modifies nothing.
     #[must_use]
     pub fn doubts(config: &Config) -> Vec<StartError> {
         let outdated = Access::load(config).ok().and_then(|access| access.validity_error);
@@ -251,7 +255,8 @@ impl Server {
         let mut listeners = Vec::new();
         let mut public_slots = limits.http;
         if let Some(socket) = inside {
-            // Peers and operators get a quarter of the HTTP slots, which clients then cannot take.
+            // Reserve a quarter of the allowed HTTP connections for the separate port of peers and
+            // operators, so that clients cannot use them all up.
             let inside_slots = limits.http / 4;
             public_slots -= inside_slots;
             listeners.push(Listener {
@@ -448,8 +453,9 @@ async fn reload_changed_files(context: &Context) -> Infallible {
         match reloaded.expect("a panic ends the process") {
             None => {}
             Some(Ok(access)) => {
-                // Apply the result only if the settings are unchanged, because a reload of the
-                // whole configuration may have happened meanwhile.
+                // Install the new keys and certificate only if the server's settings are still
+                // those from before the files were read. Otherwise this would undo a reload of the
+                // whole configuration that has happened meanwhile.
                 let is_set = context.set_access_if(access, |current| Arc::ptr_eq(current, &before));
                 if is_set {
                     tracing::info!("reloaded changed keys or certificate");

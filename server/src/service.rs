@@ -108,7 +108,8 @@ impl Service {
         })
     }
 
-    /// The state for answering a new lookup, if this server may do so without a read index request.
+    /// This server's latest state, if it may answer a linearizable read from that state at once.
+    /// `None` means that the read must first wait for a read index request, as in Raft.
     pub(crate) fn readable(&self) -> Option<Arc<State>> {
         self.backend.is_readable().then(|| self.backend.state())
     }

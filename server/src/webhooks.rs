@@ -54,8 +54,8 @@ impl Webhooks {
         self.configured.send_replace(configured);
     }
 
-    /// Waits until the webhook endpoints are in the replicated state. This delays only the first
-    /// successful readiness check.
+    /// Waits briefly until the webhook endpoints are in the replicated state, before a readiness
+    /// check succeeds. Once one such wait has ended, later checks do not wait.
     pub(crate) async fn before_ready(&self, backend: &dyn Backend) {
         self.ready.get_or_init(|| self.registered(backend)).await;
     }
@@ -66,8 +66,9 @@ impl Webhooks {
         self.writable.get_or_init(|| self.registered(backend)).await;
     }
 
-    /// Waits until the configured webhook endpoints are in the replicated state, but only briefly:
-    /// during a rolling configuration change the leader has other endpoints.
+    /// Waits until the configured webhook endpoints are in the replicated state, but only briefly.
+    /// During a rolling configuration change they may not appear, because the leader registers the
+    /// endpoints of its own configuration, which can differ.
     async fn registered(&self, backend: &dyn Backend) {
         let has_all = |view: &WebhookView| {
             self.configured.borrow().iter().all(|it| view.webhooks.get(&it.endpoint.name).is_some())

@@ -126,9 +126,11 @@ use crate::wire::{ErrorCode, Filter, Request, Subscribe};
 pub struct Session {
     config: Config,
     client: ClientId,
-    /// Whether `Hello` asks for the compact envelope.
+    /// Whether `Hello` asks the server to send `Message` and `Sent` as short JSON arrays instead of
+    /// objects (the compact envelope).
     is_compact: bool,
-    /// Whether `Hello` asks for compact state events.
+    /// Whether `Hello` asks the server to send `StateChanged` events as short JSON arrays instead
+    /// of objects.
     is_state_compact: bool,
     /// Whether `Hello` accepts compressed messages.
     can_inflate: bool,
@@ -236,8 +238,10 @@ impl Session {
             login: Login::default(),
             rate_limited_until: now,
             cluster_session: None,
-            // A restarted client starts above its old ids, unless it averaged over 1,024 requests
-            // per millisecond. The clamp leaves half of the valid ids for counting up.
+            // Request ids start at 1,024 times the Unix time in milliseconds. So a restarted client
+            // starts above its old ids, unless it averaged over 1,024 requests per millisecond. The
+            // clamp keeps the first id in the lower half of the valid range, leaving space to count
+            // up.
             next_request: unix_ms.saturating_mul(1024).clamp(1, limits::REQUEST_ID / 2),
             calls: Calls::default(),
             pace: Pace::default(),
@@ -315,7 +319,8 @@ impl Session {
         self.subscribe_with(now, request, since, WatchOptions::default())
     }
 
-    /// Like [`Session::subscribe`], with options that the session applies by itself.
+    /// Like [`Session::subscribe`], with further `options` that are not sent to the server, because
+    /// the client implements them.
     pub fn subscribe_with(
         &mut self,
         now: Instant,

@@ -98,7 +98,9 @@ impl<'a, H: Host> Triage<'a, H> {
         }
     }
 
-    /// Returns a verdict for each call of the units.
+    /// Decides for each call in `units` whether it stays in the batch, is refused or is set aside
+    /// for later. Each unit is a range of `calls` that belongs in one commit, normally a SQL
+    /// transaction.
     pub(super) fn run(mut self, calls: &'a [Call], units: &[Range<usize>]) -> Vec<Verdict> {
         self.linked = plan::linked_targets(calls, units);
         units.iter().flat_map(|unit| self.decide_unit(&calls[unit.clone()])).collect()
@@ -155,8 +157,9 @@ impl<'a, H: Host> Triage<'a, H> {
         verdicts
     }
 
-    /// Decides one call. `shares_shortage` is whether the memory guard refuses the call's
-    /// transaction as a whole, in which case none of its calls may add data.
+    /// Decides whether one call stays in the batch, is refused or is set aside for later.
+    /// `shares_shortage` is whether the server lacks the memory for the call's transaction as a
+    /// whole, in which case none of that transaction's calls may add data.
     fn decide(&mut self, call: &'a Call, commit: &Commit, shares_shortage: bool) -> Verdict {
         if let Some(parked) = self.follow_lane(call) {
             return parked;
@@ -193,9 +196,10 @@ impl<'a, H: Host> Triage<'a, H> {
 
     fn decide_without_memory(&mut self, call: &'a Call, commit: &Commit) -> Verdict {
         let is_overdue = call.waited.is_some_and(|waited| waited >= MEMORY_WAIT);
-        // A call without a transaction is a key that the outbox sends again by itself. If the
-        // cluster has no old value for it, refuse it at once. Setting it aside would hold up the
-        // room's later calls for a key that the application has not just changed.
+        // A call without a SQL transaction does not come from the application: the outbox is
+        // sending a key again by itself. If the cluster has no old value for that key, refuse the
+        // call at once. Retrying it until memory is free would hold up the room's later calls, for
+        // a key that the application has not just changed.
         let is_repair = call.tx.is_none() && !self.may_have_value(call);
         if call.kind == Kind::Set && (is_overdue || is_repair) {
             return self.refuse(call, NO_MEMORY.to_owned(), entry_bytes(commit));
@@ -207,8 +211,9 @@ impl<'a, H: Host> Triage<'a, H> {
         let deletes = call.kind == Kind::Set && self.may_have_value(call);
         if deletes && let Some(id) = call.entry() {
             let deletion = Commit { changes: vec![(id, Mutation::Delete)], ..Commit::default() };
-            // The deletion fails if the room is archived. That can be ignored here, because the
-            // deletion returns as a call of the amended batch, and is then set aside for later.
+            // Deleting the key from the cloned state fails if the room is archived. That can be
+            // ignored here: the database puts the deletion into the batch in place of the refused
+            // `set`, and the deletion is then tried like any call, and set aside for later.
             let _ = self.database.try_commit(&deletion, self.now_ms);
         }
         Verdict::Refuse { reason, bytes, deletes }
@@ -264,7 +269,8 @@ fn key_of(call: &Call) -> (&str, Option<&str>) {
     (&call.target, call.name.as_deref())
 }
 
-/// The size of the entry that a commit of one call sets.
+/// For a commit that consists of one `set`, the size of the state entry that it writes: key, value
+/// and a fixed overhead.
 fn entry_bytes(commit: &Commit) -> Option<usize> {
     let (id, Mutation::Set { value, .. }) = commit.changes.first()? else { return None };
     Some(RoomStates::ENTRY_BYTES + id.key.as_str().len() + value.as_str().len())

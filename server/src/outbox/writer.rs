@@ -1,5 +1,6 @@
-//! Applies the outbox's commits, each together with a new cursor. Each commit is conditional on the
-//! cursor's revision, so a relay that has been replaced can change nothing.
+//! Applies the outbox's commits. Each also updates the *cursor*, the state entry that records how
+//! many calls have been applied. A commit is conditional on the cursor's revision, so a relay (the
+//! task that delivers the calls) can change nothing once another relay has replaced it.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -64,7 +65,8 @@ impl<'a, H: Host> Writer<'a, H> {
         Self { host, written: None, revisions, is_patient: true, batch_us: None, depth: MAX_DEPTH }
     }
 
-    /// Hides the cursor's room from webhooks and listings.
+    /// Reserves the name prefix of the room in which the outbox records its progress (the cursor).
+    /// That hides the room from webhooks and listings.
     pub(super) async fn reserve(&self) -> Result<(), String> {
         if self.host.database().reserved_prefix(cursor::PREFIX).is_some() {
             return Ok(());
@@ -218,9 +220,10 @@ impl<'a, H: Host> Writer<'a, H> {
             rejection,
             Rejection::Uncommitted(Uncommitted { cause: Cause::Condition(_), .. })
         );
-        // `LoadBytes` means that the commit's rooms are together too large to be loaded for one
-        // commit. That may be only because the cursor's room counts too. So treat it as temporary:
-        // the rooms can still be loaded separately from a commit.
+        // `LoadBytes` means that the commit needs an archived room, but that its rooms are together
+        // too large to be loaded for one commit. The excess may come only from the outbox's own
+        // room, in which every commit records its progress. So treat the failure as temporary: the
+        // archived rooms can still be loaded separately from a commit.
         let is_blocked = matches!(
             rejection,
             Rejection::Blocked(Blocked { by, .. }) if by.is_temporary() || by == Obstacle::LoadBytes

@@ -75,8 +75,8 @@ pub(crate) fn drop_cache(file: &File) {
 
 /// Completes when the other side has closed the connection. Unread input stays readable.
 pub(crate) async fn closed(stream: &TcpStream) {
-    // Waiting for `PRIORITY` also ends when the other side closes. Nothing else can end it, because
-    // a `TcpStream` is not registered for urgent data.
+    // `PRIORITY` waits for TCP urgent data, but the wait also ends when the other side closes.
+    // Tokio does not register a `TcpStream` for urgent data, so only a close ends this wait.
     let _ = stream.ready(Interest::PRIORITY).await;
 }
 

@@ -84,8 +84,9 @@ fn check(context: &Context, settling: &mut Settling<(u64, Vec<Option<FileStamp>>
         let Some(source) = source else { return Some((changed, BTreeSet::new())) };
         (source.read)().map(|(_, needing_restart)| (changed, needing_restart))
     });
-    // If the tokens have a file of their own, they are applied even if the main file is invalid. An
-    // error there must not keep a removed token working.
+    // If the static tokens are in a file of their own, they are applied even if the main
+    // configuration file is invalid. An error in the main file must not keep a removed token
+    // working.
     let is_usable = |file: &&Path| {
         let is_separate = source.is_none_or(|source| source.file.as_deref() != Some(*file));
         file.is_file() && (is_separate || differences.is_some())

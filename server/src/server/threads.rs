@@ -199,9 +199,11 @@ pub(super) struct Started {
     pub(super) stop_result: oneshot::Receiver<StopResult>,
 }
 
-/// Keeps the backend running after the shards have exited, until the final backup is stored. It
-/// holds the same senders as a shard does, and the backend stops only when all of those are
-/// dropped.
+/// Keeps the backend (which runs the replicated state) alive after the shards (which serve clients)
+/// have exited, until the final backup is stored.
+///
+/// The backend stops only when all senders of its channels are dropped, so this holds the same
+/// senders as a shard does.
 struct BackendHold {
     to_backend: mpsc::Sender<Batch>,
     clients_open: mpsc::Sender<Infallible>,
@@ -292,7 +294,8 @@ async fn serve_shard(
     }
     let host = Host::new(Rc::clone(&shard), first, peers);
     // `give_turns` lets waiting handshakes start one at a time. It is polled directly in the loop
-    // below. As a task of `links`, it would wait behind all busy connections before each handshake.
+    // below. If it were spawned on `links`, the task set of this shard's connections, it would wait
+    // behind all busy connections before each handshake.
     let mut turns = Box::pin(host.give_turns());
     let mut arrivals = Box::pin(receive_connections(&mut arrived, links, &host));
     let mut access = shard.context().access_changes();
@@ -317,8 +320,8 @@ async fn serve_shard(
             links.spawn_local(link.serve(Rc::clone(&shard)));
         }
     }
-    // Keep giving turns to the handshakes that still wait. They are then refused, and their clients
-    // move to another server at once.
+    // Keep starting the handshakes that are still queued. The stopping server then refuses them, so
+    // their clients move to another server at once.
     let last = Rc::clone(&host);
     links.spawn_local(async move { last.give_turns().await });
     shard.hub.report_progress(&shard.links);

@@ -1,6 +1,8 @@
-//! Exchanges *advisories* between the servers. An advisory says what the log does not, such as that
-//! a server is closing its connections. The server that expires sessions uses them to wait longer
-//! for the clients that an incident has cut off (R31b).
+//! Exchanges *advisories* between the servers. An advisory announces a fact that is not in the
+//! replicated log, such as that a server is closing its connections.
+//!
+//! The server that expires sessions uses advisories to wait longer for the clients that an incident
+//! has cut off (rule R31b of docs/internals/replication.md).
 //!
 //! A server sends its advisory to all servers whenever it changes, and repeats it while it has
 //! anything to announce. The state machines decide what follows from it.
@@ -120,9 +122,9 @@ impl Service {
         self.context.advisory.send_modify(|advisory| {
             advisory.is_closing = self.context.is_closing();
             advisory.has_closed_sockets = self.advisories.has_closed_sockets();
-            // Reset the longest heartbeat interval now, and let the shards' reports below raise it
-            // again. Overwriting it after those reports would lose a long interval that was granted
-            // in between.
+            // Reset the announced longest heartbeat interval to 0 now, and raise it again below as
+            // each shard reports the longest among its connections. Setting it once, after all
+            // reports, would lose a long interval that was granted to a client in between.
             advisory.heartbeat_s = 0;
         });
 
@@ -133,8 +135,8 @@ impl Service {
         }
     }
 
-    /// Announces that a connection with a session was granted this heartbeat interval, if it is the
-    /// slowest so far.
+    /// Announces to the other servers that a connection with a session was granted the heartbeat
+    /// `interval`, if that is longer than the interval which this server currently announces.
     pub(super) fn advise_heartbeat(&self, interval: Duration) {
         // Rounding up to whole seconds limits how many advisories a client can cause by asking for
         // ever longer intervals.
@@ -212,8 +214,11 @@ const STOPPING: Advisory = Advisory {
     is_postponing: false,
     process: 0,
 };
-/// How long a shutdown runs before it starts to repeat its advisory. A quicker one needs no
-/// repetition, and its exit would only interrupt the advisory's handshakes with the peers.
+/// How long a shutdown runs before the server starts to repeat to its peers that it is closing its
+/// connections.
+///
+/// A quicker shutdown needs no repetition, and its exit would only interrupt the handshakes that
+/// the repetition starts with the peers.
 const QUICK_SHUTDOWN: Duration = Duration::from_millis(500);
 /// How long an unresponsive server can delay another's drain or shutdown.
 const ANNOUNCEMENT_TIMEOUT: Duration = Duration::from_secs(2);

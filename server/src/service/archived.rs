@@ -236,8 +236,9 @@ pub(super) fn refusal(service: &Service, Blocked { room, by }: &Blocked) -> Erro
     if by.is_temporary() {
         return pending(&cause);
     }
-    // A commit that must be split does not get the reason `storage_full`, because deleting data
-    // would not help.
+    // `LoadBytes` means that a commit's rooms are together too large to be loaded from the archive,
+    // so the client must split the commit. That error does not get the reason `storage_full`,
+    // because deleting data would not help.
     let reason =
         if *by == Obstacle::LoadBytes { error_reason::OTHER } else { error_reason::STORAGE_FULL };
     because(ErrorCode::TooLarge, reason, format!("{cause} (request not applied)"))

@@ -253,7 +253,8 @@ pub(super) fn may_read_room(
     })
 }
 
-/// Whether a request for counts needs the permission to read its rooms' presence.
+/// Whether a request for room counts needs the permission to read who is online in its rooms. It
+/// does if it asks for the number of `listeners`, unless the setting `public_counts` is on.
 pub(super) fn counts_need_presence(service: &Service, page: &GetRooms) -> bool {
     let are_public = || service.context.access().auth.as_ref().is_some_and(|it| it.public_counts);
     page.listeners == Some(true) && !are_public()

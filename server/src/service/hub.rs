@@ -1,4 +1,5 @@
-//! Starts and ends the subscriptions of one thread (rule R37 of docs/internals/replication.md).
+//! Starts and ends the subscriptions of one shard, which is a thread that serves clients (rule R37
+//! of docs/internals/replication.md).
 //!
 //! [`delivery`] sends them their events.
 
@@ -72,7 +73,8 @@ pub(crate) struct Hub {
     small_responses: Rc<Helpers>,
     subscriptions: RefCell<LiveSubscriptions>,
     pub(super) audience: RefCell<Audience>,
-    /// Usernames with direct message subscriptions whose owning session may have changed.
+    /// Usernames that may now be registered by a different session, and for whose direct messages
+    /// this shard has subscriptions.
     released: RefCell<Vec<Username>>,
     /// Subscriptions whose history replay continues once the shard has applied its next batch of
     /// changes.
@@ -108,8 +110,8 @@ impl SubscribeRequest {
         state.waiting_names += size_of_filter(&self.subscribe.filter);
     }
 
-    /// Removes this request from its connection's pending counts, which pause reading and delay a
-    /// graceful close.
+    /// Removes this request from its connection's counts of waiting requests and usernames. While
+    /// those counts are high, the socket is not read, and a graceful close waits for the requests.
     fn stop_waiting(&self) {
         let mut state = self.link.state();
         state.waiting -= 1;
@@ -166,7 +168,8 @@ impl Hub {
         }
     }
 
-    /// Starts the waiting subscriptions whose read point has been applied.
+    /// Starts each waiting subscription for which this shard has applied the revision that its
+    /// snapshot must include (`read_point`), unless its archived data is still being fetched.
     fn retry_waiting(&self) {
         let revision = self.applied.borrow().database.revision();
         let mut waiting = self.waiting.borrow_mut();
@@ -317,8 +320,9 @@ impl Hub {
             messages.dedup_by_key(|stored| stored.message.revision);
         }
         link.charge_extra(examined.get() / 100, ticket.started);
-        // For a filter that does not select rooms, `count` limits the total number of messages. A
-        // snapshot that reaches that number is therefore not truncated.
+        // For a filter that does not select rooms, `count` limits the total number of messages, and
+        // not the number per room. A snapshot with `count` messages then has all that the client
+        // asked for, so it is not reported as truncated even if older messages were evicted.
         let is_full = matches!(senders, Filter::All | Filter::Prefix(_) | Filter::Usernames(_))
             && messages.len() >= count;
         Earlier {

@@ -160,13 +160,15 @@ impl Listing {
         self.view.as_ref().filter(|_| self.state_bytes.is_some())
     }
 
-    /// The handle through which the shard moves a partly sent snapshot on to newer states. Without
-    /// that, a slow reader would keep the whole old state in memory.
+    /// The handle through which the shard makes a partly sent snapshot read its remaining items
+    /// from a newer state, after saving the old versions of those that have changed. Without that,
+    /// a slow client would keep the whole old state in memory.
     pub(crate) fn follower(&self) -> Option<Follower> {
         self.view.as_ref().map(View::follower)
     }
 
-    /// The memory of the unsent items, apart from what [`Follower::bytes`] counts.
+    /// The memory of the response's unsent users and messages. It excludes old data that a
+    /// subscription's snapshot keeps alive, which [`Follower::bytes`] counts.
     pub(crate) fn held_bytes(&self) -> usize {
         let named: usize = self.named.as_slice().iter().map(|(_, user)| user_bytes(user)).sum();
         named + size_of_val(self.unknown.as_slice()) + size_of_val(self.messages.as_slice())

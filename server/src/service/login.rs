@@ -1,5 +1,5 @@
-//! Turns the token of a `Hello` or an HTTP request into a grant, and checks grants against
-//! revocations.
+//! Turns the token of a `Hello` or an HTTP request into a *grant* (its subject, permissions and
+//! expiry), and checks whether the token behind a grant has been revoked.
 
 use std::time::Duration;
 
@@ -190,7 +190,8 @@ pub(crate) fn refusal(cause: Cause) -> Error {
             "token revoked, because it was issued before the cluster was restored or has no `iat` \
              claim; send a new one with a current `iat`",
         ),
-        // A block uses the field `iat` too, so that released clients treat it as a revocation.
+        // The error for a blocked subject names the field `iat`, as that for a revoked token does,
+        // so that already released clients handle a block like a revocation.
         Cause::Blocked => {
             ("iat", "account blocked; every token is refused until the block expires or is lifted")
         }
@@ -199,7 +200,8 @@ pub(crate) fn refusal(cause: Cause) -> Error {
             "token invalid or missing; send a valid one in Hello or as `Authorization: Bearer …`. \
              The server logs show why a token was rejected",
         ),
-        // With the field `exp` or `iat`, clients would take the token for expired or revoked.
+        // This error names the field `token`, and not the faulty claim. Clients take an error in
+        // the field `exp` or `iat` to mean that the token is expired or revoked.
         Cause::Milliseconds(claim) => {
             let message = format!(
                 "token invalid: claim `{claim}` looks like milliseconds; sign it in Unix seconds"

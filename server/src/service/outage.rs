@@ -1,6 +1,8 @@
 //! Asks the other gateways whether they still reach the log store, while this one does not. If none
-//! does, its clients would gain nothing by reconnecting elsewhere. The gateway's state machine then
-//! decides whether to keep their connections (G12).
+//! does, this gateway's clients would gain nothing by reconnecting elsewhere.
+//!
+//! The gateway's state machine uses the result to decide whether to keep its clients connected
+//! (rule G12 of docs/internals/gateways.md).
 
 use std::convert::Infallible;
 use std::time::Duration;

@@ -1,5 +1,6 @@
-//! Linearizable reads: each is answered from a state that includes a read point obtained after the
-//! read arrived (rule R19 of docs/internals/replication.md).
+//! Linearizable reads. Each is answered from a state that includes a *read point*: a revision,
+//! obtained after the read arrived, that covers every acknowledged write, like Raft's read index
+//! (rule R19 of docs/internals/replication.md).
 //!
 //! While the server holds a read lease, it serves a read at once from the backend's latest state.
 //! Otherwise all reads of one batch wait for a single read point from the backend. In both cases, a
@@ -43,9 +44,11 @@ use counts::Count;
 pub(super) struct Reads {
     service: Arc<Service>,
     shard: u64,
-    /// The readers that wait for a read point, by the request that will return it.
+    /// The readers that wait for the result of a read index request (as in Raft), by that request's
+    /// id.
     waiting: RefCell<HashMap<ReadId, Vec<Reader>>>,
-    /// Reads whose read point has arrived, each with the state that serves it.
+    /// Reads that no longer wait for a read index request, each with the up-to-date state from
+    /// which it will be answered.
     ready: RefCell<VecDeque<(Read, Arc<State>)>>,
 }
 
@@ -237,8 +240,9 @@ impl Read {
             // reads. Its deadline for archived data counts from that start, and the queueing must
             // not use it up.
             self.ticket.started += clock::timer_now() - deferred_at;
-            // The latest state is used. It includes the read point too, and is not older than any
-            // event that the client has received meanwhile.
+            // Answer from the latest state, and not from the one at the time of queueing. It too
+            // includes every write acknowledged before the read arrived, and it is not older than
+            // any event that the client has received meanwhile.
             self.answer(&shared.service.backend.state().database, &shared);
             drop(fetched);
         };
@@ -251,7 +255,8 @@ impl Read {
         let service = &hub.service;
 
         let valid = check_revocation(link.state().grant.as_ref(), database);
-        // The Pusher name prefix may have been reserved since the request was authorized.
+        // Check access to the names of Pusher apps again. The cluster may have reserved their
+        // prefix since the request was authorized, and they then need an explicit permission.
         let valid =
             valid.and_then(|()| query.check(service.isolation(link.state().grant.as_ref())));
         if let Err(error) = valid {
@@ -364,7 +369,8 @@ impl Read {
         hub.send_responses(&link);
     }
 
-    /// Counts the read toward its connection's limits on waiting work, at which reading pauses.
+    /// Adds this read to its connection's counts of waiting requests and usernames. When those
+    /// reach their limits, the server stops reading from the connection's socket.
     fn start_waiting(&self) {
         let mut state = self.link.state();
         state.waiting += 1;
@@ -424,9 +430,11 @@ impl Query {
         }
     }
 
-    /// How much the query counts toward its connection's limit on waiting names. A page counts
-    /// heavily, so that only a few can wait, because all of them are encoded at once when their
-    /// read point arrives.
+    /// How much the query counts toward the limit on the usernames that one connection's waiting
+    /// reads may request.
+    ///
+    /// A paged query counts heavily, so that only a few can wait. That is because all their
+    /// responses are encoded at once, as soon as the server's state is known to be current.
     fn weight(&self) -> usize {
         match self {
             Self::Users(_) | Self::Subscribe(_) => self.size(),
@@ -486,6 +494,6 @@ const TRIVIAL_ITEMS: usize = 8;
 const PAGE_ITEM_WEIGHT: usize = 16;
 /// Maximum number of usernames that a shard looks up before it yields to socket I/O.
 const ITEMS_PER_TURN: usize = 4096;
-/// The page reads of one connection that may wait for a read point. Their responses take up to
-/// 4 MiB.
+/// The most paged reads of one connection that may wait until the server's state is known to be
+/// current. Their responses take up to 4 MiB.
 const WAITING_PAGES: usize = 16;

@@ -209,8 +209,8 @@ impl Isolation<'_> {
 
     pub(super) fn list_rooms(self, prefix: Option<&Prefix>) -> Result<(), Error> {
         let Some(prefix) = prefix else { return Ok(()) };
-        // Without a `watch` permission for the prefix, only the rooms in the token's `rooms`
-        // permission are listed.
+        // A caller whose `watch` permission does not cover the prefix passes this check too,
+        // because it is shown only the rooms that its token's `rooms` permission lists.
         self.require("prefix", prefix.as_str(), "watch", |grant| {
             watches_all(grant, prefix) || !watches(grant, prefix.as_str())
         })

@@ -193,8 +193,8 @@ impl Sessions<'_> {
         link.state().heartbeat.handle_ping(clock::from_timer(now), standby);
     }
 
-    /// If this is the client's active connection, asks all servers to check that its standby
-    /// connections are alive.
+    /// If `link` is its client's active connection, and not a standby, asks all servers to check
+    /// that the client's standby connections are still alive.
     pub(crate) fn suspect(&self, link: &Link) {
         let state = link.state();
         if state.linked && state.heartbeat.is_active() {
@@ -218,8 +218,9 @@ impl Sessions<'_> {
         }
     }
 
-    /// Tells the authenticated connections that asked for alarms that a server was lost, so that
-    /// their clients can fail over at once (R31a).
+    /// Notifies the authenticated connections that asked for alarms that the server `node` was
+    /// lost, so that their clients can fail over at once (rule R31a of
+    /// docs/internals/replication.md).
     pub(super) fn raise_alarm(&self, node: NodeId) {
         // Never report this server as lost to its own clients. A gateway that has given up its
         // lease reads its own departure in the log, as it does that of any other gateway.
@@ -240,8 +241,8 @@ impl Sessions<'_> {
         }
     }
 
-    /// Gives the connection the grant of a successful login, unless it belongs to another
-    /// principal.
+    /// Gives the connection the subject and permissions (the grant) of a successful login, unless
+    /// the connection already belongs to a different principal.
     pub(super) fn accept(
         &self,
         link: &Link,
@@ -325,7 +326,9 @@ impl Sessions<'_> {
         self.service.advise_heartbeat(link.awaited_heartbeat());
 
         let is_choosing = cluster.client_links.is_some() && link.state().chooses_gateways;
-        // A client that chooses among gateways has no standby connections to delay.
+        // When many clients are connecting, `Welcome` asks them to delay their standby connections.
+        // That does not apply to a client that asked for the list of all gateways, because it
+        // connects to only one of them.
         let is_new = link.state().listed.is_none();
         let is_busy = is_new && !is_choosing && self.links.count_arrival(Instant::now());
 

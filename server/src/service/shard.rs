@@ -291,9 +291,10 @@ impl Shard {
         self.expel_revoked(&outputs, &state.database);
         self.isolate(&state.database);
 
-        // Deliver the unordered messages that have already arrived before this delivery's changes,
-        // which may include their senders' leaves. If earlier changes are still queued, the hub
-        // delivers the messages after those instead.
+        // Deliver the waiting unordered messages first, and only then the changes that the backend
+        // has just sent. Those changes may include a sender's leave, which must not overtake the
+        // sender's message. If earlier changes are still queued, the hub delivers the messages
+        // after those instead.
         if !self.hub.has_work() {
             self.hub.deliver_unordered();
         }
@@ -366,9 +367,10 @@ impl Shard {
         }
     }
 
-    /// Handles an outage of the store that has lasted for `age`. Clients that asked for notices get
-    /// one. The others can only be told by closing their connections, which happens once the outage
-    /// is long.
+    /// Handles an outage of this gateway's log store that has lasted for `age`.
+    ///
+    /// Clients that asked for outage notices get one. The other clients can be notified only by
+    /// closing their connections, which happens once the outage has lasted for `MAX_HIDDEN_OUTAGE`.
     fn handle_stale(&self, age: Duration) {
         self.links.is_in_outage.set(true);
         if age >= MAX_HIDDEN_OUTAGE {
@@ -410,8 +412,9 @@ impl Shard {
 }
 
 /// Whether a connection has a subscription or may have a session, and so is affected by an outage.
-/// A connection that never requested a session still has one if the log opens one for its client id
-/// (R29).
+///
+/// A connection that never requested a session still has one if the replicated log opens one for
+/// its client id (rule R29 of docs/internals/replication.md).
 fn follows_state(link: &Link) -> bool {
     let state = link.state();
     state.linked || link.is_adapted || !state.subscriptions.is_empty()
@@ -424,8 +427,8 @@ const fn takes_turns(kind: RequestKind) -> bool {
     matches!(kind, GetMessages | GetRooms | GetState | GetUserAddress | Subscribe)
 }
 
-/// How long a connection stays open during an outage of which it cannot be notified. That is longer
-/// than a usual failover of the store.
+/// How long a connection stays open during an outage of the log store, if its client has not asked
+/// for outage notices. That is longer than a usual failover of the store.
 const MAX_HIDDEN_OUTAGE: Duration = Duration::from_secs(30);
 
 #[cfg(test)]

@@ -40,8 +40,9 @@ impl UrlChoice {
         self.local
     }
 
-    /// Picks from a server's `urls` the one at the matching index, or else the first. If the list
-    /// is empty, uses the local address that the client connected to.
+    /// Picks the URL to give to the client from any server's advertised `urls`: the one at the same
+    /// index as the URL by which the client reached this server, or else the first. If the list is
+    /// empty, uses the local address that the client connected to.
     pub(crate) fn choose(self, urls: &[String]) -> String {
         let url = urls.get(self.url_index).or_else(|| urls.first());
         url.cloned().unwrap_or_else(|| url_at(self.local, self.tls))

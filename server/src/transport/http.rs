@@ -146,16 +146,19 @@ async fn serve_admitted(waited: Waited, mut permit: Option<ConnectionPermit>, ho
         .await;
 }
 
-/// Continues to serve an HTTP connection that has moved to the first shard, because it publishes
-/// repeatedly. That shard's thread also runs replication.
+/// Continues to serve an HTTP connection that has moved to the first shard. A connection that
+/// publishes repeatedly moves there because that shard's thread also runs replication, so its
+/// writes need not pass between threads.
 pub(crate) async fn resume(http: Box<Http>, _place: OwnedSemaphorePermit, host: Rc<Host>) {
     let Ok(stream) = http.stream.attach() else { return };
     serve_requests(Http { stream, ..*http }, &host, None).await;
 }
 
-/// Serves requests until the connection ends, another connection needs its slot, or an event stream
-/// takes it over. A connection that publishes repeatedly moves to the shard `first`, if that has a
-/// place for it.
+/// Serves requests until the connection ends, is evicted to keep within the connection limit, or is
+/// taken over by an event stream.
+///
+/// A connection that publishes repeatedly moves to the shard `first`, whose thread also runs
+/// replication, if that shard can take another one.
 async fn serve_requests(http: Http, host: &Rc<Host>, first: Option<&FirstShard>) {
     let Http { mut stream, remote, slot, opened, requests } = http;
     let context = host.shard.context();
@@ -266,8 +269,9 @@ async fn drive<S: Future<Output = hyper::Result<()>> + Unpin>(
     loop {
         let grace_ends = deadline.deadline() - state.1.timeout(tuning) + EVICTION_GRACE;
         let step = poll_fn(|cx| {
-            // After a change of phase, only the timers need a poll. The connection wakes this task
-            // itself.
+            // If the connection has just entered a new phase (headers, response or idle), only the
+            // timers below need to be polled again. The connection was polled a moment ago, and
+            // wakes this task when it can continue.
             if std::mem::take(&mut is_new_phase) {
                 return Poll::Pending;
             }

@@ -50,7 +50,8 @@ impl Monitor {
         observed.last_error = result.err();
     }
 
-    /// Replaces the endpoint's error without counting an attempt. `None` ends its failures.
+    /// Replaces a webhook endpoint's last error without counting a delivery attempt. `None` clears
+    /// the error, and resets the count of consecutive failures.
     pub(super) fn set_error(&self, name: &str, error: Option<String>) {
         let mut all = self.lock();
         let observed = all.entry(name.to_owned()).or_default();

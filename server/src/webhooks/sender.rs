@@ -40,7 +40,8 @@ pub(super) async fn run(name: String, webhooks: Arc<Webhooks>, backend: Arc<dyn 
         refused_ahead: Revision(0),
         accepted_ahead: Revision(0),
     };
-    // The next webhook request does not wait until the previous delivery's cursor is committed.
+    // Deliver batches and record the delivery position in the replicated log concurrently, so that
+    // the next webhook request does not wait until the previous one's position is committed.
     tokio::select! {
         () = async { while sender.deliver_batch().await.is_some() {} } => {}
         () = acknowledge(&name, backend.calls(), to_acknowledge) => {}
@@ -289,8 +290,8 @@ impl Sender<'_> {
     }
 
     fn take_batch(&mut self, webhook: &Webhook, failed: Option<Pending>) -> Option<Pending> {
-        // Clone the webhook state, because encoding under the borrow would block the thread that
-        // commits.
+        // Clone the webhook state out of its watch channel. A borrow holds the channel's lock, so
+        // encoding a batch under it would block the thread that sends each new state.
         let view = self.view.borrow_and_update().clone();
         let backlog = view.webhooks.get(self.name).filter(|_| view.is_sender)?;
         let after = *self.delivered.borrow();
@@ -307,8 +308,9 @@ impl Sender<'_> {
         let backlog = view.webhooks.get(self.name).filter(|_| view.is_sender)?;
         let batch = webhook.encoding.batch(backlog, after, max_bytes)?;
         let through = batch.through;
-        // Compare with the smallest possible batch instead of counting revisions, because a Pusher
-        // batch can start with revisions that have no event in its format.
+        // A batch can be divided if the smallest possible batch ends at an earlier revision.
+        // Counting its revisions would not show that, because a batch for a Pusher endpoint can
+        // start with revisions that produce no event in Pusher's format.
         let is_divisible = webhook.encoding.batch(backlog, after, 0)?.through < through;
 
         let origin = batch.origin.map(|cluster| format!("{:016x}", cluster.0));

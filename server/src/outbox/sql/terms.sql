@@ -8,10 +8,10 @@ $$;
 -- Makes `successor` the cluster that owns the outbox, shuts out the current relay, and starts to
 -- send all keys again (a refill).
 --
--- If that cluster was the owner before, the time of the latest batch is reset to its value when the
--- cluster was replaced. A relay detects a restore by that time being older than its cluster's.
--- Otherwise, if a test cluster had used a restored database, the test's newer batches would hide
--- from production that the database is behind.
+-- The database records when it formed its latest batch of calls, and a relay detects a restore by that time being older
+-- than the one its cluster has seen. If `successor` owned the outbox before, the time is reset to its value when
+-- `successor` lost the outbox. Otherwise, after a test cluster had used a restored database, the test's newer batches
+-- would hide from production that the database is behind.
 CREATE OR REPLACE FUNCTION rollcall_outbox.hand_over(successor text)
 RETURNS void LANGUAGE sql AS $$
   UPDATE rollcall_outbox.owner
@@ -43,7 +43,8 @@ BEGIN
 
   SELECT b.term, b.series, b.number, b.cluster INTO STRICT previous_term, series, number, cluster
     FROM rollcall_outbox.batch b FOR UPDATE;
-  -- The stored snapshot is discarded, because transaction ids differ after a dump is restored.
+  -- Discard the PostgreSQL snapshot (the set of visible transactions) that is stored with the batch, because
+  -- transaction ids differ after a dump is restored.
   UPDATE rollcall_outbox.batch SET term = own_term, snapshot = NULL, floor = 0;
   RETURN NEXT;
 END $$;
@@ -61,10 +62,10 @@ BEGIN
   RETURN held;
 END $$;
 
--- Starts to send all keys again (a refill), after the database or the cluster has lost data. The
--- cluster may already have the calls that were committed until `applied_through`, and those of a
--- batch that it has lost track of. Their messages move to the table `refused`, so that none is
--- delivered twice.
+-- Starts to send all state keys to the cluster again (a refill), after the database or the cluster has lost data. The
+-- cluster may already have applied some calls that the database still lists as undelivered: those committed up to the
+-- time `applied_through`, and those of the current batch if the cluster no longer knows how much of it was applied. The
+-- messages among these calls move to the table `refused`, so that none is delivered twice.
 CREATE OR REPLACE FUNCTION rollcall_outbox.resync(
   own_term bigint, own_number bigint, own_cluster text, own_series bigint, applied_through timestamptz)
 RETURNS void LANGUAGE plpgsql AS $$

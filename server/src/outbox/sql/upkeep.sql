@@ -98,9 +98,9 @@ BEGIN
       )) FROM (SELECT reason FROM rollcall_outbox.missing ORDER BY room, key LIMIT 10000) counted HAVING count(*) > 0)));
 END $$;
 
--- Queues the calls that have no position, because the trigger seal did not run for them. Only their
--- messages are delivered as they are. Their keys get the current value from the table state,
--- because a later call may have replaced the value.
+-- Queues the calls that have no position in the delivery order (the table `commits`), because the trigger `seal`, which
+-- assigns it, did not run for them. Messages are delivered unchanged. For a `set` or `delete`, the key's current value
+-- in the table `state` is sent instead, because a later call may have changed the key again.
 CREATE OR REPLACE FUNCTION rollcall_outbox.adopt() RETURNS void LANGUAGE sql AS $$
   WITH orphans AS MATERIALIZED (
     SELECT tx FROM rollcall_outbox.calls EXCEPT SELECT tx FROM rollcall_outbox.commits

@@ -8,7 +8,8 @@ use rollcall_shared::wire::{Commit, EndSession, Error, RequestKind};
 use super::bodies::QUOTED_BYTES;
 
 /// Whether a field name looks as if it restricts what a request affects, as `if_revision` or
-/// `dry_run` would. It must start with one of `CONDITIONS` or `stems`, ignoring case.
+/// `dry_run` would. That is so if it starts, ignoring case, with one of the general prefixes in
+/// `CONDITIONS` or one of the caller's additional prefixes in `stems`.
 pub(crate) fn narrows(name: &str, stems: &[&str]) -> bool {
     let name = name.trim_start_matches(['_', '-', '$']).as_bytes();
     let starts_with = |stem: &&str| {
@@ -17,7 +18,8 @@ pub(crate) fn narrows(name: &str, stems: &[&str]) -> bool {
     CONDITIONS.iter().chain(stems).any(starts_with)
 }
 
-/// The refusal of the unknown field `name`. `place` says where the request has it.
+/// The error that refuses a request for its unknown field `name`. `place` names the part of the
+/// request that contains the field, for the error message.
 pub(crate) fn refusal(name: &str, place: &str) -> Error {
     let name = &name[..name.floor_char_boundary(QUOTED_BYTES)];
     let message = format!(
@@ -80,8 +82,8 @@ fn check_recipients(frame: &str) -> Result<(), Error> {
     Ok(())
 }
 
-/// The stems of field names with which a caller may try to select only some of a user's
-/// connections.
+/// The prefixes of field names, such as `device_id`, with which a caller may try to restrict a
+/// request to some of a user's connections.
 pub(crate) const DEVICES: &[&str] =
     &["device", "session", "socket", "connection", "room", "channel"];
 

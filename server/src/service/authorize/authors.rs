@@ -49,11 +49,12 @@ pub(super) fn allow(
             format!("to let members change their own messages, grant `edit` or set {setting}");
         return Err(forbidden_to_member(room.as_str(), &advice));
     }
-    // This lookup does not find direct messages, so a caller who is not the author cannot tell one
-    // from a message that does not exist.
+    // `find` skips direct messages, so they count as missing. A caller who did not send a direct
+    // message therefore cannot tell it from a message that does not exist.
     let is_missing = || state.database.messages().find(room, revision).is_none();
-    // The sender of an archived message is known only once the message is in memory. Until then, it
-    // is enough that the caller has joined the room.
+    // The sender of an archived message is known only once the message is loaded into memory. Until
+    // then, the request passes this check if the caller has joined the room, and `complete` looks
+    // up the sender later.
     let is_member = || {
         let mut members = state.database.members(room, None).take(SEARCHED_MEMBERS);
         state.database.archived_deletable(room, revision).is_some()
@@ -87,8 +88,9 @@ pub(in crate::service) fn editor(
 /// yet. The message's sender can then be looked up only after a linearizable read.
 pub(in crate::service) fn is_ahead(service: &Service, link: &Link, request: &Request) -> bool {
     message_of(request).is_some_and(|(room, revision)| {
-        // An empty state also counts as behind. A server frees its state to make room for a
-        // snapshot from another server, and has no messages until that has arrived (R11a).
+        // An empty state also counts as lagging behind the message. A server frees its state to
+        // make space for a snapshot from another server, and has no messages until that snapshot
+        // has arrived (rule R11a of docs/internals/replication.md).
         let database = &service.backend.state().database;
         service.readable().is_none()
             && (revision > database.revision() || database.stored_bytes() == 0)
@@ -142,7 +144,8 @@ pub(in crate::service) fn complete(
     Ok(is_archived.then(|| room.clone()))
 }
 
-/// The sender of a retained message, if it has an author whose name the token may register.
+/// The username that sent the retained message at `revision`. Returns `None` unless the message has
+/// an author, and the caller's token permits registering that username.
 fn author(
     database: &Database,
     grant: &Grant,

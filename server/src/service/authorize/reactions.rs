@@ -82,9 +82,10 @@ fn listed_key<'a>(rule: &'a Rule, key: &ReactionKey) -> Option<&'a ReactionKey> 
 pub(in crate::service) fn to_reaction(rule: &Rule, react: React) -> Reaction {
     let React { room, revision, by, key, on, .. } = react;
     let on = on != Some(false);
-    // When a reaction is removed, its key is left as the client spelled it, because no spelling is
-    // stored. The log recognizes a retry by a digest of the write (R23), and this keeps the digest
-    // the same even if the rule changes between attempts.
+    // When a reaction is removed, its key is left as the client spelled it, because a removal
+    // stores no spelling. The replicated log recognizes a retry by a digest of the write (rule R23
+    // of docs/internals/replication.md). Leaving the key alone keeps that digest the same even if
+    // the room's rule changes its spelling between attempts.
     let listed = listed_key(rule, &key).filter(|_| on);
     Reaction { room, revision, by, key: listed.cloned().unwrap_or(key), on }
 }

@@ -74,8 +74,9 @@ impl Hub {
         spawn_local(async move {
             waiter.within(settled.wait()).await;
             is_fetching.set(false);
-            // Yield, so that the tasks of other subscriptions that waited for the same object clear
-            // their flags too. One call of `retry_waiting` then starts all of them.
+            // Other subscriptions may have waited for the same archived object. Yield, so that
+            // their tasks can also mark their fetches as ended (`is_fetching`). One call of
+            // `retry_waiting` then starts all of these subscriptions.
             yield_now().await;
             // Do not start the waiting subscriptions while the shard is partway through sending a
             // batch of changes, because its state is then older than the events already sent. The

@@ -29,8 +29,9 @@ use crate::runtime::clock;
 /// be used on a helper thread that encodes the response.
 pub(crate) struct View(Arc<Shared>);
 
-/// The handle through which the shard moves a partly sent snapshot on to newer states, so that the
-/// old state can be freed.
+/// The handle through which the shard makes a partly sent snapshot read its remaining items from a
+/// newer state, so that the old state can be freed. Unsent items that have changed are saved first,
+/// so the client still receives the snapshot's versions.
 pub(crate) struct Follower {
     view: Weak<Shared>,
     /// Changes that arrived while a helper thread was reading the view.
@@ -73,8 +74,9 @@ struct Unsent {
     /// For each room in `entries` whose state was ever erased, the revision of its last erasure.
     erasures: BTreeMap<RoomName, Revision>,
     keys: KeyPrefixes,
-    /// The archived objects that the snapshot includes. When the view moves to a newer state, they
-    /// are attached to that state too, if it still refers to them.
+    /// The archived objects (room data fetched from storage) that the snapshot includes. When the
+    /// snapshot switches to reading from a newer state, their data is made readable through that
+    /// state too, if it still refers to them.
     held: Option<FetchedObjects>,
     /// The size of the unsent messages, which the response holds.
     message_bytes: usize,
@@ -288,8 +290,9 @@ impl Changed {
                 self.edited_bytes += old + change.memory_bytes();
             }
             Event::Reacted(it) => {
-                // A reaction replaces the stored message, but the old and the new version share the
-                // message's data. So only the rest of the old version counts.
+                // A reaction replaces the stored message with a new version, but both versions
+                // share the message's payload. So a snapshot that keeps the old version costs only
+                // that version's size without the payload.
                 let old = before.messages().get(it.reacted);
                 self.edited_bytes +=
                     old.map_or(0, |old| old.bytes() - old.message.data.as_str().len());
@@ -375,7 +378,8 @@ impl Unsent {
 }
 
 impl Section<StateKey, StateVersion> {
-    /// Saves all unsent entries of the snapshot at `revision` that `database` still has.
+    /// Copies into `saved` the entries of `room` that the snapshot has not sent yet, and that are
+    /// unchanged in `database` since the snapshot's `revision`.
     fn save_room(
         &mut self,
         database: &Database,
@@ -398,7 +402,8 @@ impl<K: Ord + Clone, V> Section<K, V> {
         Self { after: None, saved: BTreeMap::new(), bytes: 0 }
     }
 
-    /// Saves an item's version, unless an older one is saved.
+    /// Keeps the old version of an unsent item that has changed, so that the snapshot can still
+    /// send it. If a version is already saved, that older one stays.
     fn save(&mut self, key: &K, item: V, bytes: usize) {
         if !self.saved.contains_key(key) {
             self.saved.insert(key.clone(), (item, bytes));
@@ -406,8 +411,9 @@ impl<K: Ord + Clone, V> Section<K, V> {
         }
     }
 
-    /// Merges the saved items with the `current` ones, and passes them to `take` until it refuses
-    /// one. Returns whether none remain.
+    /// Passes the unsent items to the callback `take` in key order, until it refuses one. They come
+    /// from the saved old versions of changed items, and from the unchanged items in `current`.
+    /// Returns whether all were taken.
     fn take<'a>(
         &mut self,
         current: impl Iterator<Item = (&'a K, impl Borrow<V>)>,

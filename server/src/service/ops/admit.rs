@@ -314,8 +314,9 @@ fn refusal_end_ms(service: &Service, from_s: u64, ttl_s: Option<u64>) -> Result<
         return Err(Error::in_field("ttl_s", message));
     }
 
-    // Tokens are checked against this server's clock, but the log drops a revocation by the
-    // cluster's agreed time. Counting from the later of the two keeps it from ending early.
+    // Tokens are checked against this server's clock, but the replicated state drops a revocation
+    // by the cluster's agreed time, which may differ. Counting `ttl_s` from the later of the two
+    // times keeps the revocation from ending early on either clock.
     let from_s = from_s.max(service.context.time.date().stamp_ms / 1000);
     Ok((from_s + ttl_s) * 1000)
 }

@@ -69,8 +69,8 @@ impl Caller {
         link
     }
 
-    /// The subject or address under which this caller's reads take turns with those of other users.
-    /// See [`Link::party`].
+    /// The token subject, Pusher app or IP address that identifies this caller when a thread shares
+    /// its time fairly among the reads of different users. See [`Link::party`].
     pub(crate) fn party(&self) -> Party {
         let subject = self.app.as_ref().or_else(|| self.grant.as_ref()?.subject.as_ref());
         Group::of(subject, self.address.ip())
@@ -258,7 +258,8 @@ impl Caller {
         Ok(shard.service.backend.state().database.clone())
     }
 
-    /// Ends the sessions that hold this device or any device of an app's user, if there are any.
+    /// Ends the sessions that have registered `device` of a Pusher app's user, or any of the user's
+    /// devices if `device` is `None`. It is no error if there are none.
     pub(crate) async fn terminate(
         &self,
         shard: &Shard,
@@ -351,8 +352,9 @@ impl Caller {
         check(&link)
     }
 
-    /// Repeats a read while the cluster has no leader, up to [`DEADLINE`]. A read that is only
-    /// waiting for its turn on the thread already has its read point, so it may take longer.
+    /// Repeats a read while the cluster has no leader, up to [`DEADLINE`]. A read that is queued
+    /// behind other users' reads on this thread may take longer, because it no longer needs a
+    /// leader: the state that it will read is already known to be current.
     async fn read(&self, shard: &Shard, start: impl Fn(&Rc<Link>)) -> Result<Response, Error> {
         let current = Cell::new(Weak::<Link>::new());
         let attempt = |_| async {
@@ -404,8 +406,9 @@ pub(crate) fn first_ticket(kind: RequestKind) -> Ticket {
     Ticket { id: RequestId(1), kind, after: None, started: Instant::now() }
 }
 
-/// Converts admitted writes to a call. If the server lacks the memory for them, they are accepted
-/// only as a retry of an applied call, so the log must already know their idempotency key.
+/// Converts admitted writes to one command for the replicated log (a `Call`). If the server lacks
+/// the memory for them, they are accepted only as a retry of an applied command, so the log must
+/// already know their idempotency key.
 async fn keyed_call(
     shard: &Shard,
     admitted: Admitted,

@@ -184,8 +184,8 @@ impl Shard {
     }
 }
 
-/// Whether the pending write at this position must follow, by its field `after`, an earlier write
-/// that is still waiting.
+/// Whether the connection's pending write at index `at` must wait because of its field `after`,
+/// which names an earlier request that must be applied first, and that request is still waiting.
 fn follows_held(state: &State, at: usize) -> bool {
     let Some(after) = state.pending[at].ticket.after else { return false };
     state.pending.range(..at).any(|it| it.ticket.id == after && it.delays_others())

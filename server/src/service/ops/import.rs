@@ -32,8 +32,8 @@ pub(crate) struct Importer<'a> {
 }
 
 impl<'a> Importer<'a> {
-    /// Starts a request on this server's current state. The caller must first have waited for a
-    /// read point, so that the state includes the import's earlier batches.
+    /// Starts an import request on this server's current state. The caller must first have waited
+    /// until that state includes every acknowledged write, and so the import's earlier batches.
     pub(crate) fn new(service: &'a Service, party: Party) -> Result<Self, Error> {
         let database = service.backend.state().database.clone();
         if !database.is_ready_for_import() {
@@ -235,8 +235,8 @@ impl<'a> Importer<'a> {
             return Err(Error::new(ErrorCode::Conflict, message));
         }
         results::committed(self.service, outcome, &commit)?;
-        // The log does not say what caused a conflict. The client retries, and the checks of that
-        // request find the cause in the state.
+        // The replicated log reports a conflict without its cause. So return a retryable error: the
+        // checks of the client's next request find the cause in the state, and report it.
         Err(retry(&format!("{room} has changed during the request")))
     }
 }

@@ -65,11 +65,12 @@ pub(in crate::service) fn complete(
         Written::Early => Err(early()),
         Written::Blocked(blocked) => Err(archived::refusal(service, &blocked)),
         Written::Revoked => Err(revoked_meanwhile()),
-        // `Reused` means that this request id was used for a different write, but a retried
-        // reaction can look like one. The log compares a digest that includes the reaction's key
-        // (R23), and the server takes the key's spelling from the room's rule. That spelling
-        // differs if the rule has changed, or if the first attempt went through an older server. So
-        // the request succeeds if the reaction exists.
+        // `Reused` means that this request id was already used for a different write. A retried
+        // reaction can be mistaken for that: the replicated log compares digests of the writes
+        // (rule R23 of docs/internals/replication.md), and the digest includes the reaction's key,
+        // which the server respells as in the room's rule. The spelling differs between attempts if
+        // the rule has changed, or if the first went through an older server. So the request
+        // succeeds if the reaction exists.
         Written::Reused => match pending.reaction {
             Some(reaction) if state.database.has_reaction(&reaction) => {
                 let outcome = Outcome::Reacted { revision: state.database.revision() };
@@ -86,8 +87,9 @@ pub(in crate::service) fn complete(
             Err(error_texts::registration_limit())
         }
     };
-    // Remember the name for `rollcall who`. That includes a refused name if the connection has no
-    // subject or earlier name, because an operator could not find the refusal otherwise.
+    // Remember the username of a join, so that `rollcall who` can find this connection by it. Do so
+    // even for a refused join if the connection has no token subject or earlier username, because
+    // an operator would otherwise have no name by which to find the refusal.
     let is_nameless = || link.user().key().is_none();
     if pending.ticket.kind == RequestKind::ConnectUser && (result.is_ok() || is_nameless()) {
         link.state().trace.member = pending.registration.map(|(name, _)| name);
@@ -242,7 +244,8 @@ fn full(limit: Limit) -> Error {
             "too many revoked or blocked subjects; request not applied, retry when some have expired, and use \
              a shorter ttl_s",
         ),
-        // Only the server's own calls reach these limits.
+        // No client request can reach these limits. Only commands that the server itself submits to
+        // the replicated log can.
         Limit::WebhookEndpoints | Limit::ReservedPrefixes | Limit::Backups => {
             error_texts::unexpected()
         }

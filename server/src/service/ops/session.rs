@@ -67,8 +67,9 @@ impl Shard {
         ticket: Ticket,
         request: Request,
     ) -> Result<(), Error> {
-        // Drop `after` if it names an unordered message. The log never sees those, so it would wait
-        // for that message forever.
+        // `after` names an earlier request that must be applied before this write. Drop it if that
+        // request was an unordered message. Those bypass the replicated log, which would therefore
+        // wait for the message forever.
         let after = ticket.after.filter(|earlier| link.state().recent.needs_log(*earlier));
         let input = Input::Request(request, after);
         let admitted = self.admission.admit(link, [input], None, ticket.started)?;
@@ -148,15 +149,17 @@ impl Shard {
         });
     }
 
-    /// Whether a write must wait until the connection's token is checked for revocation at a read
-    /// point, because the check at `Hello` did not complete.
+    /// Whether a write must wait because the revocation check of the connection's token did not
+    /// complete at `Hello`. The token is then first checked against a state that includes every
+    /// acknowledged write.
     fn must_confirm(link: &Link) -> bool {
         let state = link.state();
         state.is_unconfirmed && state.grant.as_ref().is_some_and(|grant| grant.is_signed())
     }
 
-    /// Submits a write after checking its token at a read point. The socket is not read meanwhile,
-    /// so the connection's writes keep their order.
+    /// Submits a write after checking its token for revocation against a state that includes every
+    /// acknowledged write. The socket is not read meanwhile, so the connection's writes keep their
+    /// order.
     fn submit_when_confirmed(&self, link: &Rc<Link>, ticket: Ticket, write: Write) {
         let confirm = async |shard: &Self, link: &Rc<Link>| shard.confirm_write(link).await;
         self.pause_for(link, ticket, confirm, move |shard, link, ()| {

@@ -1,8 +1,9 @@
 //! Sends messages with `store: false` as unordered messages, which bypass the replicated log, in
 //! rooms whose rule has `unordered_transient`.
 //!
-//! A logged message is checked when its entry is applied, for example that the session holds the
-//! sender's name. This module makes those checks against the published state instead.
+//! A message that goes through the log is checked when its entry is applied, for example that the
+//! session holds the sender's name. This module instead makes those checks against this server's
+//! latest copy of the replicated state.
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::rc::Rc;
@@ -36,8 +37,11 @@ pub(super) struct Draft {
 }
 
 impl Shard {
-    /// Returns the unordered form of a write, or `None` if it belongs in the log. The replicated
-    /// rules decide, so every write uses the log until all servers support them.
+    /// Returns a write as an unordered message, which bypasses the replicated log, or `None` if the
+    /// write must go through the log.
+    ///
+    /// The room rules in the replicated state decide this, and not this server's configuration. So
+    /// every write uses the log until all servers support replicated rules.
     #[deny(clippy::wildcard_enum_match_arm, clippy::match_wildcard_for_single_variants)]
     pub(super) fn draft(&self, write: &Write) -> Option<Draft> {
         let is_unordered = |name: Option<&Username>| {
@@ -137,8 +141,8 @@ impl Shard {
         self.relay(draft.letter(&id, last + 1, Revision(0), None, token));
     }
 
-    /// Waits until the published state includes every acknowledged write, and the connection's
-    /// token is checked.
+    /// Waits until this server's copy of the state includes every acknowledged write. If the
+    /// connection's token has not been checked for revocation yet, this checks it too.
     async fn catch_up(&self, link: &Link) -> Result<(), Error> {
         if link.state().is_unconfirmed {
             return self.confirm_write(link).await;

@@ -201,8 +201,9 @@ pub(crate) fn add_archive_limits<'a>(
     now.gauges("archive_limit_bytes", help, "prefix", limits);
 }
 
-/// Adds gauges for each announced lower limit of archived rooms: the time until it applies, and the
-/// bytes that it would delete. Their label is the description of the change.
+/// Adds gauges for each lowered limit of archived rooms that is announced, but applies only after a
+/// delay: the remaining time, and the bytes that the limit would delete. Their label is the
+/// description of the change.
 pub(crate) fn add_reductions(
     now: &mut Scrape,
     remaining: impl IntoIterator<Item = (String, u64)>,

@@ -1,8 +1,8 @@
 //! Admits connections with `Hello`, and closes them when their token is revoked.
 //!
-//! A `Hello` that must wait for a helper thread, JWT signing keys or a read point continues in a
-//! task. Its connection is not read meanwhile, so requests keep their order and a connection has at
-//! most one such task.
+//! A `Hello` may have to wait for a helper thread, for JWT signing keys, or until this server's
+//! state is known to be current. It then continues in a task. Its connection is not read meanwhile,
+//! so requests keep their order and a connection has at most one such task.
 
 use std::collections::HashSet;
 use std::rc::Rc;
@@ -25,7 +25,8 @@ use crate::service::reserved::is_reserved_in;
 use crate::service::sessions::{Sessions, identity};
 use crate::telemetry::requests::{Arrival, Transport};
 
-/// The number of tokens that helper threads verify at a time for the shard on the node's thread.
+/// The most tokens that helper threads verify at a time for the one shard that shares its thread
+/// with replication.
 pub(super) const VERIFIERS: usize = 2;
 
 type Login = Result<Option<Grant>, Error>;
@@ -42,9 +43,10 @@ impl Shard {
             return self.admit_hello(link, ticket, hello);
         }
 
-        // Two facts are needed first: whether the client's session may date from before a restore,
-        // and whether it is live, which exempts it from the memory check. Look them up in this
-        // server's own state, so that an ordinary failover needs no read point.
+        // Two facts are needed first: whether the client's session may date from before a restore
+        // from backup, and whether it is live, in which case the client is admitted even if memory
+        // is short. Look them up in this server's own state, so that a client's ordinary failover
+        // does not wait for a linearizable read.
         link.state().is_logging_in = true;
         let shard = self.shared();
         let link = Rc::clone(link);
@@ -191,16 +193,17 @@ impl Shard {
         }
     }
 
-    /// Whether a `Hello` must wait for a read point to check its token for revocation. An anonymous
-    /// `Hello` waits too: it writes nothing, so only a read shows that this server can serve the
-    /// client.
+    /// Whether a `Hello` must wait for a linearizable read, to check its token for revocation. An
+    /// anonymous `Hello` waits too: it writes nothing, so only a read shows that this server can
+    /// serve the client.
     fn needs_confirmation(&self, grant: &Grant) -> bool {
         (grant.is_signed() || grant.is_anonymous())
             && self.service.readable().is_none_or(|state| has_revocation(grant, &state.database))
     }
 
-    /// Checks the connection's token for revocation at a read point. If the user's earlier tokens
-    /// were revoked, also ends the session's registrations that the current token does not permit.
+    /// Checks the connection's token for revocation against a state that includes every
+    /// acknowledged write. If the user's earlier tokens were revoked, also ends the session's
+    /// registrations that the current token does not permit.
     pub(in crate::service) async fn confirm(&self, link: &Link) -> Result<(), Error> {
         self.check_and_restrict(link).await.inspect(|()| link.state().is_unconfirmed = false)
     }
@@ -288,8 +291,10 @@ impl Shard {
             if let Err(error) = checked {
                 self.expel(&link, error);
             } else if is_named {
-                // The client renewed its token just before the revocation committed and will send
-                // no further `Hello`, so check the token now.
+                // The subject's tokens were revoked, but this connection's token is newer and stays
+                // valid: the client renewed it just before the revocation committed. It will send
+                // no further `Hello`, so end the registrations that the new token does not permit
+                // now.
                 let shard = self.shared();
                 spawn_local(async move { shard.confirm(&link).await });
             }

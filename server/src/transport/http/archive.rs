@@ -106,8 +106,9 @@ async fn report(
         };
         let Some(object) = object else {
             if let Some(call) = database.report_verification().filter(|_| unreadable == 0) {
-                // Record the complete verification in the log, which clears the fault that asked
-                // for it. If the call fails, the status just keeps asking for a verification.
+                // Record in the replicated log that all objects were verified. That clears the
+                // fault in the cluster's status which asks the operator for a verification. If this
+                // write fails, the status just keeps asking.
                 service.submit_once(call).await;
             }
             break json!({ "done": true, "checked": checked, "damaged": damaged, "unreadable": unreadable });
@@ -223,8 +224,9 @@ async fn find(
     Ok(found)
 }
 
-/// The records of a room's archived objects, by the name under which a verification lists them.
-/// That name is not always a valid room name: the messages of `docs//ann` are under `docs/`.
+/// The replicated state's records (stubs) of the archived objects of `room`, which is a name as
+/// `POST /archive/verify` lists it. That is not always a valid room name: the messages of the
+/// username `docs//ann` are listed under `docs/`.
 async fn stubs_of(database: Database, room: String) -> Vec<Archived> {
     let named = RoomName::new(&room).map(|it| database.archived_room(&it).collect::<Vec<_>>());
     let search = move || database.archived().filter(|it| it.room.as_str() == room).collect();

@@ -37,8 +37,8 @@ pub(super) async fn serve(exchange: Exchange, request: Request<Body>) -> Reply {
         } else {
             text(StatusCode::NOT_FOUND, "not found\n")
         };
-        // A server of another release may have the file, so a proxy must not remember this
-        // response.
+        // During an upgrade, a server of another release may have the file that this one lacks. So
+        // a proxy must not cache this 404 response.
         reply.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
         return reply;
     };
@@ -124,9 +124,9 @@ fn caching(asset: &Asset, uri: &Uri) -> &'static str {
     if asset.is_immutable {
         "public, max-age=31536000, immutable"
     } else if uri.path() == ENTRY && uri.query().is_none() {
-        // A browser may use its cached client while it revalidates, which saves the next visit a
-        // connection and a round trip. Pages that need exactly this server's client, such as the
-        // console, add a query.
+        // A browser may use its cached copy of the JavaScript client while it revalidates that
+        // copy, which saves the next visit a connection and a round trip. Pages that need exactly
+        // this server's version of the client, such as the console, add a query string to its URL.
         "max-age=0, stale-while-revalidate=86400"
     } else {
         "no-cache"
@@ -200,7 +200,8 @@ fn policy(
         connect.push_str(&format!(" ws://{host} wss://{host}"));
     }
     let (scripts, styles) = (inline(page, "script type=\"module\""), inline(page, "style"));
-    // The examples join rooms, for which the client starts a worker in Firefox.
+    // The example pages join rooms. In Firefox, the client then starts an empty worker from a
+    // `blob:` URL, which keeps the browser from aborting a closing page's last request.
     let workers = if page.path.starts_with("examples/") { "; worker-src blob:" } else { "" };
     format!(
         "default-src 'none'; script-src 'self' 'wasm-unsafe-eval'{scripts}; style-src 'self'{styles}; \

@@ -71,7 +71,8 @@ pub(super) async fn call_api<F: Future<Output = Reply>>(
         Ok(mut caller) => {
             caller.wait_s = preferred_wait_s(request.headers());
             let api = Api { exchange: exchange.clone(), caller, rooms: Arc::clone(&rooms) };
-            // Counts are read with `POST`, because their rooms do not fit into a URL.
+            // A request for message counts (`GetMessages`) is a read although it uses `POST`, which
+            // it does because its list of rooms does not fit into a URL.
             let is_read = request.method().is_safe() || kind == RequestKind::GetMessages;
             let reader = is_read.then(|| api.clone());
             let accepts_gzip = is_read && coding::accepts(request.headers(), "gzip");
@@ -183,8 +184,9 @@ pub(super) fn limited(service: &Service, wait: Duration) -> Error {
     error_texts::rate_limited("address_requests_s", wait)
 }
 
-/// Authenticates an HTTP request. This server may have missed a revocation, so the token is checked
-/// again later: for a read at its read point, and for a write when it is applied.
+/// Authenticates an HTTP request. This server may not have applied a revocation yet, so the token
+/// is checked again later: for a read against a state that includes every acknowledged write, and
+/// for a write when its log entry is applied.
 async fn authenticate(
     exchange: &Exchange,
     headers: &HeaderMap,

@@ -49,7 +49,7 @@ pub(super) enum Phase {
 }
 
 impl Progress {
-    /// Follows a connection that has already served this many requests.
+    /// Starts to track an HTTP connection on which `requests` requests have already been served.
     pub(super) fn new(traffic: Arc<Traffic>, requests: u64) -> Self {
         let (requests, is_handling) = (Cell::new(requests), Cell::new(false));
         Self {
@@ -204,8 +204,8 @@ const KEEP_ALIVE: HeaderName = HeaderName::from_static("keep-alive");
 /// connection after a minute, but Node.js would keep using it for as long as the header allows, up
 /// to ten minutes.
 const MAX_IDLE_HINT: Duration = Duration::from_secs(50);
-/// The shortest time allowed for a request and its response. It covers the timeouts of the body and
-/// of a write.
+/// The lower bound on the timeout for a request and its response. It is long enough to include both
+/// the timeout for receiving the request's body and that for a replicated write.
 const RESPONSE_MIN: Duration = Duration::from_secs(15);
 /// Limits on the unread request body that is discarded to keep the connection open.
 const DISCARD_BYTES: usize = 64 * 1024;

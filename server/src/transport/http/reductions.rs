@@ -87,8 +87,8 @@ pub(super) async fn apply(
     }
 }
 
-/// Waits until the announced lower limits reflect this server's configuration files, and returns
-/// that state.
+/// Waits until the replicated state reflects the room rules in this server's configuration files,
+/// including the lowered limits that wait to be applied. Returns that state.
 ///
 /// If the operator has corrected a limit in the file, the mistaken one must not be applied just
 /// because the reload is still in flight, has failed or was forgotten.
@@ -133,9 +133,9 @@ fn is_derived_from(database: &Database, node: NodeId, own: &ConfiguredRules) -> 
     let servers: Vec<_> = current().map(|(reporter, _)| reporter.server).collect();
     let is_reported =
         current().any(|(reporter, rules)| reporter.server.node == node && rules == Some(own));
-    // The leader derives the replicated rules from the servers' reported configurations. The
-    // reports do not say which server leads, so it is enough that one of the servers, as the
-    // leader, would derive no change.
+    // The leader derives the replicated room rules from the configurations that the servers have
+    // reported. The reports do not show which server is the leader. So the rules count as up to
+    // date if at least one server, were it the leader, would leave them unchanged.
     let is_at_rest = current().any(|(reporter, rules)| {
         rules.is_some_and(|rules| {
             database.derive_rules(rules, reporter.server, &servers, 0).is_none()
@@ -148,8 +148,8 @@ fn outdated(cause: &str) -> Reply {
     text(StatusCode::CONFLICT, format!("nothing was changed, because {cause}\n"))
 }
 
-/// Waits until none of these lower limits is merely announced any more, and returns whether all of
-/// them are now in force.
+/// Waits until none of the lowered limits in `reductions` is still waiting for its delay to end,
+/// and returns whether all of them are now in force.
 async fn outcome(service: &Service, reductions: &[Reduction]) -> bool {
     loop {
         let database = service.backend.state().database.clone();

@@ -43,7 +43,8 @@ pub(super) async fn peer(exchange: Exchange, request: Request<Body>) -> Reply {
     }
     let peers = Arc::clone(&exchange.host.peers);
     let reply = SendWrapper::new(peers.link_server(request, exchange.remote)).await;
-    // A gateway responds with a snapshot, which may be of any size.
+    // Status 200 means that this server is a gateway, and is sending the peer a snapshot of its
+    // state. That may be of any size, so it has no time limit while the peer keeps reading.
     if reply.status() == StatusCode::OK { download::while_advancing(reply) } else { reply }
 }
 
@@ -113,7 +114,8 @@ pub(super) fn admit(
     };
     check_proxy_settings(headers, remote.peer.ip(), context);
     let mut permit = Arc::clone(&remote.permit);
-    // A trusted proxy's connection is counted only once its client is known.
+    // A trusted proxy's connection was not counted against any address's connection limit when it
+    // was accepted. Count it now that the request has named the client's address.
     if permit.is_none() {
         permit = Arc::new(service.quotas.admit_connection(peer.ip()).map_err(|()| {
             context.metrics.limited("address_connections");

@@ -126,8 +126,8 @@ impl Worker<'_> {
                 .await??);
         };
         shard.hub.admit(link, &target.subscription()).map_err(over_limit)?;
-        // A stale state may still list members that have left, so check again after a linearizable
-        // read before refusing the join.
+        // This server's copy of the state may lag, and still list members that have left. So if the
+        // channel seems full, check again after a linearizable read before refusing the join.
         let check = || target.check_space(&shard.service.backend.state().database, meta.as_ref());
         let check = || shard.hub.turns.measure(link.party(), check);
         if check().is_err() {
@@ -265,7 +265,8 @@ impl Worker<'_> {
         Ok(())
     }
 
-    /// Checks a client event's channel and rate limits.
+    /// Checks that the socket is subscribed to the channel on which its Pusher client sends an
+    /// event, and that the event is within the size and rate limits.
     fn admit(
         &self,
         ClientEvent { channel, event, data }: &ClientEvent,

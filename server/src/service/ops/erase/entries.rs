@@ -108,7 +108,8 @@ impl<'a> EntryEraser<'a> {
 
     /// Erases the selected entries, and fails unless all are gone.
     pub(super) async fn finish(mut self) -> Result<(), String> {
-        // An entry that has changed since the scan stays, because it may now be someone else's.
+        // An entry that has changed since the erasure's scan found it is not erased, because it may
+        // now hold another user's data.
         let mut changed_room = None;
         let selected = std::mem::take(&mut self.selected);
         let mut entries =
@@ -131,7 +132,8 @@ impl<'a> EntryEraser<'a> {
         ))
     }
 
-    /// Returns a room whose entries have changed since the scan, if there is one.
+    /// Erases the state entries in `step`, several rooms at a time. If some entries were kept
+    /// because they have changed since the erasure began, returns one of their rooms.
     async fn erase_step(
         &self,
         step: &[(&RoomName, &StateKey)],

@@ -70,9 +70,9 @@ pub(super) async fn erase(
         yield_now().await;
     }
     queue.drain().await?;
-    // Erase state entries last. That leaves a gap in the event history, which disconnects
-    // subscribers. They return with a new snapshot, which reports no deleted messages, so they must
-    // have received those deletions before.
+    // Erase state entries last. Erasing them leaves a gap in the event history, which disconnects
+    // subscribers. The subscribers return with a new snapshot, and a snapshot does not report which
+    // messages were deleted. So they must receive the message deletions before that gap.
     let erased = state.finish().await;
     if damaged.is_empty() {
         return erased.map(|()| matches);
