@@ -122,10 +122,10 @@ impl Store {
 
     /// Reads a whole object.
     ///
-    /// Some storage answers 403 instead of 404 for a missing object. For an object directly in a
-    /// top-level folder, such as the archiver's test objects (markers and canaries), a listing then
-    /// decides whether it exists. Room data is in subfolders, and is never reported as missing
-    /// after a 403, because the cluster would then record the data as lost.
+    /// Some storage answers 403 instead of 404 for a missing object. If the name has at most one
+    /// slash, as those of the archiver's test objects do, a listing then decides whether the object
+    /// exists. The names of room data have more slashes. Such an object is never reported as
+    /// missing after a 403, because the cluster would then record the data as lost.
     ///
     /// # Errors
     /// [`Error::Missing`] or [`Error::Unreachable`].

@@ -27,9 +27,11 @@ pub struct Address {
     pub(crate) name: String,
     /// The connection parameters given in the URL, keyed by their libpq keywords.
     pub(crate) parameters: Parameters,
-    /// Whether this is a `postgres://` or `postgress://` URL with only hosts and a path. Such a URL
-    /// takes its default port and database from fixed values, not from the environment. This keeps
-    /// a variable meant for another program from redirecting a deployment to an empty database.
+    /// Whether this is a `postgres://` or `postgress://` URL with only hosts and a path.
+    ///
+    /// If such a URL omits the port or the database, a fixed default applies instead of the
+    /// environment variable `PGPORT` or `PGDATABASE`. A variable that was set for another program
+    /// could otherwise send the server to an empty database.
     pub(crate) has_fixed_defaults: bool,
 }
 
@@ -198,8 +200,10 @@ impl InvalidAddress {
         Self(Problem::Syntax(reason))
     }
 
-    /// Whether the error is about a query parameter. The message of any other error shows the URL
-    /// syntax of a log store, which would mislead a user who supplied another kind of URL.
+    /// Whether the error is about a query parameter, and not about the URL's syntax.
+    ///
+    /// The message of a syntax error shows the format of a log store's URL. That would mislead a
+    /// user whose URL is for something other than a log store.
     pub const fn is_about_parameter(&self) -> bool {
         !matches!(self.0, Problem::Syntax(_))
     }

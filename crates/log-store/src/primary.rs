@@ -85,8 +85,8 @@ impl Primary {
         Ok(rows)
     }
 
-    /// The hosts and the database's name, without credentials. The order of the hosts and the case
-    /// of their names do not matter.
+    /// The hosts and the database's name, without credentials. The hosts are lowercased and sorted,
+    /// so URLs that differ only in their order or case give the same text.
     #[must_use]
     pub fn address(&self) -> String {
         let hosts = (0..self.dialer.host_count()).map(|host| self.dialer.describe(host));
@@ -114,7 +114,8 @@ impl Primary {
         let (client, connection) = timeout(limit, attempts).await??;
 
         let mut driver = JoinSet::new();
-        // The connection's error can be dropped, because the client's requests fail with it.
+        // The task that drives the connection ignores its error, because a broken connection also
+        // makes the queries on `client` fail.
         driver.spawn(async move { drop(connection.await) });
         Ok((client, driver))
     }

@@ -54,9 +54,11 @@ use sweep::Sweeper;
 use unreadable::Unreadable;
 use uploads::Uploads;
 
-/// Moves data between memory and the archive. Call [`Archiver::poll`] until it returns `None` after
-/// every reply, and when the state or the time has changed. Both it and [`Archiver::handle`] may
-/// encode a large room or visit every stub, so they need a thread that may block.
+/// Moves data between memory and the archive.
+///
+/// After every reply to a task, and when the replicated state or the time has changed, call
+/// [`Archiver::poll`] until it returns `None`. That method and [`Archiver::handle`] may encode a
+/// large room or examine the record of every archived object, so they need a thread that may block.
 #[derive(Debug)]
 pub struct Archiver {
     /// The monotonic time, for all timers.
@@ -69,8 +71,9 @@ pub struct Archiver {
     /// The name for the cluster's folder in the storage, which this archiver creates if the cluster
     /// has none yet.
     proposed: Folder,
-    /// The storage folder and the sweep round for new objects, from the most recently polled state
-    /// that had a folder.
+    /// The parts of a new object's name: the cluster's folder in the storage, and the number
+    /// (round) of the latest sweep for unreferenced objects. Both come from the last state passed
+    /// to `poll` that had a folder.
     place: Option<Place>,
     /// Names the test objects (the folder's marker and the newest confirmed canary) that the
     /// storage must have to count as up to date. It is copied from the polled state, like `place`.
@@ -160,7 +163,8 @@ impl Reply {
 pub enum Notice {
     /// The archived object that this record (stub) refers to is missing or corrupt.
     Damaged(Archived),
-    /// A read of this stub's object has failed or stalled, and the storage is not known to be down.
+    /// A read of this archived object has failed or stalled, although the storage as a whole is not
+    /// known to be down.
     Unreadable(Archived),
     /// This room grows so fast that its size limit would soon displace its history.
     Flooded(RoomKey),
@@ -175,8 +179,11 @@ pub enum Notice {
     /// This server cannot confirm that its archive storage is up to date. It asks the replicated
     /// log for permission to hand the role of leader or coordinator to another server.
     Resigning,
-    /// The log has accepted the resignation. Among gateways, that entry has already made another
-    /// one the coordinator. A leader must now transfer its leadership.
+    /// The replicated log has accepted this server's request to give up its role, made because it
+    /// cannot confirm its archive storage.
+    ///
+    /// If the server is a gateway, that log entry has already made another gateway the coordinator.
+    /// If it is the leader, it must now transfer its leadership.
     Resigned,
     /// This backup is complete and verified.
     BackedUp(Seal),
@@ -206,7 +213,8 @@ struct Place {
     round: u32,
 }
 
-/// Whether the storage is known to be the right one.
+/// Whether the storage that this server reaches is known to be the cluster's archive, and not
+/// another location or an outdated copy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Access {
     /// The storage is not known to be the right one. At `retry_at_ms`, the archiver reads the
@@ -319,7 +327,9 @@ impl Archiver {
         self.planner.surplus = bytes;
     }
 
-    /// The next task at `now_ms` on a monotonic clock. `database` is the newest published state.
+    /// The next storage request or log write for the caller to perform. `now_ms` is the time on a
+    /// monotonic clock, and `database` is the server's newest read-only copy of the replicated
+    /// state.
     pub fn poll(&mut self, now_ms: u64, database: &Database) -> Option<(TaskId, Task)> {
         if self.tasks.is_empty() {
             self.now_ms = now_ms;

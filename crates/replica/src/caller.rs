@@ -1,7 +1,8 @@
-//! Tracks this server's pending calls: when each is sent, retried and timed out (R45 of
-//! docs/internals/replication.md).
+//! Tracks this server's pending *calls*, which are writes outside any client session: when each is
+//! sent, retried and timed out (R45 of docs/internals/replication.md).
 //!
-//! The owning replica or gateway submits the attempts to the log.
+//! This module only schedules the attempts. The replica or gateway that owns it submits them to the
+//! replicated log.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;

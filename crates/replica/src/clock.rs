@@ -71,8 +71,9 @@ pub struct Date {
 pub struct Skew {
     /// The server's id.
     pub node: NodeId,
-    /// How far its clock is ahead of the agreed time, or else of the clock that contradicts it.
-    /// Negative if behind.
+    /// How far the server's clock is ahead of the agreed time, or negative if behind. If the
+    /// servers do not agree, it is measured from the earliest or the latest plausible time,
+    /// whichever is farther away.
     pub ahead_ms: i64,
 }
 
@@ -116,8 +117,9 @@ impl Clock {
         Some(stamp_ms)
     }
 
-    /// The agreed time for a log entry that both timestamps new records and expires old ones. Its
-    /// timestamp is [`Self::stamp_ms`], which anticipates a forward jump of the clocks.
+    /// The two times for a log entry that both timestamps new records and expires old ones. If the
+    /// wall clocks have jumped forward and the jump is not accepted yet, the timestamp is already
+    /// the later time; see [`Self::stamp_ms`].
     pub(crate) fn record_date(&self) -> Option<Date> {
         Some(Date { stamp_ms: self.stamp_ms()?, expiry_ms: self.expiry_ms() })
     }
@@ -232,6 +234,7 @@ pub const READ_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a jump of the wall clock must last before it is accepted, if no other server's time
 /// confirms it.
 const SETTLING_TIME: Duration = Duration::from_secs(330);
-/// Two clocks count as agreeing if they differ by at most this many milliseconds. A timestamp, and
-/// the time at which its data expires, can each be off by about twice as much.
+/// Two clocks count as agreeing if they differ by at most this many milliseconds. As a result, the
+/// timestamp of stored data and the moment at which the data expires can each differ from the true
+/// time by about twice this value.
 const TOLERANCE_MS: u64 = 10_000;

@@ -146,8 +146,9 @@ pub struct Directory {
     first: Revision,
     /// The next sequence number.
     next_number: u64,
-    /// The number of log entries before this cluster was restored from a backup. Session
-    /// generations, which derive from log indexes, continue after them.
+    /// The number of log entries before this cluster was restored from a backup. A session's
+    /// generation (its unique number) is the log index that opened it plus this number, so
+    /// generations keep increasing after a restore.
     earlier_entries: u64,
     /// The partly restored state, while `Command::Load` commands are loading a backup in chunks.
     loading: Option<Box<Builder>>,
@@ -177,8 +178,8 @@ pub enum Outcome {
     Set,
     /// The result of [`Command::Load`]: whether the restore is complete.
     Loaded(bool),
-    /// The result of [`Command::Call`]. It is `None` if the attempt was ignored as too old to
-    /// deduplicate.
+    /// The result of [`Command::Call`], a write outside any session. It is `None` if the write was
+    /// ignored because it is too old to tell whether an earlier attempt was already applied.
     Called(CallId, Option<Called>),
 }
 
@@ -397,8 +398,9 @@ impl Directory {
         self.sessions.get(client).map(|session| session.results.next_id())
     }
 
-    /// The number of the oldest earlier session of `client` whose write results its current session
-    /// still has, to answer retries (R35).
+    /// The number of the oldest earlier session of `client` whose write results are still kept. A
+    /// client's new session takes over the results of its earlier ones, so that it can answer
+    /// retries of their writes (rule R35 of docs/internals/replication.md).
     #[must_use]
     pub fn results_since(&self, client: &ClientId) -> Option<SessionNumber> {
         Some(self.session_number(self.sessions.get(client)?.results_since?))
@@ -502,8 +504,8 @@ impl Directory {
         let Some(session) = self.sessions.get(client) else {
             return Written::NotCurrent;
         };
-        // Check first whether the session's write is a retry. Replication rule R23 specifies the
-        // order of this check and the following ones.
+        // Check first whether the session's write is a retry. The order of the checks in this
+        // function is specified by rule R23 of docs/internals/replication.md.
         let digest = write.digest(self.format());
         match session.results.lookup(request) {
             Lookup::Known(it) if it.answers(&write, digest) => {

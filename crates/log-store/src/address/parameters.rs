@@ -59,8 +59,11 @@ impl fmt::Debug for Parameters {
     }
 }
 
-/// The name of `pairs[index]`, unless it may be a part of a password that lacks percent-encoding.
-/// For example, `b` belongs to the password in both `?password=a&b=c` and `user:1/a?b=c@host`.
+/// The name of the query parameter `pairs[index]` for an error message, or `None` if printing it
+/// could reveal part of a password.
+///
+/// A password that is not percent-encoded can look like a parameter. For example, `b` belongs to
+/// the password in both `?password=a&b=c` and `user:1/a?b=c@host`.
 fn printable_name<'a>(location: &str, pairs: &[&'a str], index: usize) -> Option<&'a str> {
     let (name, value) = pairs[index].split_once('=')?;
     let is_word =

@@ -1,5 +1,8 @@
-//! Stores the committed state in the folder at every interval (A17), unless it is unchanged (A20),
-//! and before the server stops (A21). `prune` deletes the earlier backups.
+//! Stores backups of the committed state in the cluster's folder of the archive storage. The module
+//! `prune` deletes the earlier backups.
+//!
+//! A backup is stored at every interval unless the state is unchanged, and before the server stops
+//! (rules A17, A20 and A21 of docs/internals/archive.md).
 //!
 //! One storage request runs at a time. A failed upload is repeated under the same object name, so
 //! retries do not pile up duplicate parts in failing storage.
@@ -26,7 +29,8 @@ pub enum BackupTask {
     List(Folder),
     /// Lists the canaries of a folder.
     ListCanaries(Folder),
-    /// Reads a backup's parts, and lists the archived objects that it names.
+    /// Reads the stored parts of this backup, and lists the archived objects that the backed-up
+    /// state refers to.
     ReadObjects(Seal),
 }
 
@@ -36,7 +40,8 @@ pub struct Capture {
     pub index: Index,
     /// When the state was copied, in Unix milliseconds.
     pub taken_at_ms: u64,
-    /// The readable part of the state.
+    /// The part of the copied state that requests can read, such as the online users, messages and
+    /// room state.
     pub database: Database,
     /// Where in the log the state last changed. The archiver skips a backup if the previous one
     /// already includes that change.
@@ -91,8 +96,9 @@ enum Ending {
     Done,
 }
 
-/// Whether the newest complete backup may still refer to objects that the last sweep marked for
-/// deletion. If so, they must stay until a newer backup completes (A18).
+/// Whether the newest complete backup may still refer to archived objects that the last sweep (the
+/// cleanup of unreferenced objects) marked for deletion. If so, they must stay until a newer backup
+/// completes (rule A18 of docs/internals/archive.md).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Garbage {
     #[default]
@@ -113,11 +119,12 @@ enum Stage {
     Checking(Seal, u64),
     Storing(Upload),
     Comparing(Upload),
-    /// All parts are stored. The archiver waits until a test object (canary) newer than the copied
-    /// state is confirmed, and then lists the canaries.
+    /// All parts of the backup are stored. The archiver waits until a test object (canary) that it
+    /// began after copying the state is confirmed as readable, and then lists the canaries.
     ///
-    /// A cluster that is later started from an older disk image does not know that canary. It
-    /// therefore leaves the folder, and never replaces this backup.
+    /// A cluster that is later started from an older disk image does not have that canary in its
+    /// log, and takes it for another cluster's. It therefore moves to a new storage folder, and
+    /// never replaces this backup.
     AwaitingCanary(Seal),
     ListedCanaries(Seal, Vec<ObjectId>),
     Sealing(Seal),
@@ -181,8 +188,11 @@ impl Archiver {
         self.backups.ending == Ending::Done
     }
 
-    /// Sets by how many bytes the server's memory use exceeds the level at which a backup's copy of
-    /// the state must stop growing, or 0. Call it before each poll.
+    /// Sets by how many bytes the server's memory use exceeds the level at which its memory reserve
+    /// begins, or 0. Call it before each poll.
+    ///
+    /// A backup's copy of the state keeps every replaced value in memory, so the archiver may
+    /// abandon the upload if this number grows.
     pub const fn set_shortage(&mut self, bytes: u64) {
         self.backups.retained.shortage = bytes;
     }
@@ -410,9 +420,10 @@ impl Archiver {
             self.notify(Notice::BackupDamaged);
             return self.retry_backup(Stage::Idle);
         }
-        // The folder has a backup with a higher log index, which a restore would choose. That
-        // backup may come from a diverged copy of the cluster and need any object, so the new one
-        // must not count as completed, which would let sweeps delete objects.
+        // The storage folder has another backup with a higher log index, which a restore would
+        // choose. That one may come from a diverged copy of the cluster, and may need any archived
+        // object. Counting the new backup as completed would allow the deletion of the objects that
+        // this cluster no longer refers to, so it does not count.
         if catalog.newest().is_some_and(|newest| newest.id.index > seal.id.index) {
             self.notify(Notice::BackupOutranked);
             return self.retry_backup(Stage::Idle);

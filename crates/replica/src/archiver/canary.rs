@@ -69,8 +69,9 @@ pub(super) struct Canaries {
     /// Whether the last read of the object that identifies the right storage (the proof) was
     /// answered with "not found", rather than succeeding or failing otherwise.
     pub(super) lacks_proof: bool,
-    /// When the next fault report or resignation may be submitted. By then, the published state
-    /// shows the previous one, so it is not submitted twice.
+    /// When the archiver may next log a storage fault, or a request to give up this server's role.
+    /// By then, the copy of the replicated state that it polls includes its previous entry, so it
+    /// does not submit that one twice.
     quiet_until_ms: u64,
 }
 
@@ -126,8 +127,9 @@ impl Archiver {
     /// back. Returns whether the storage is proven to be up to date, so that other work may start.
     pub(super) fn poll_canary(&mut self, view: View<'_>) -> bool {
         let head = view.head();
-        // If the cluster uses neither the archive nor backups, wrong storage can lose nothing, and
-        // the other servers do not vote. No canary is needed then.
+        // If the cluster uses neither the archive nor backups, no data can be lost by writing to
+        // the wrong storage, and the other servers do not report whether they can read a test
+        // object (canary). The storage then needs no test.
         let is_needed = self.needs_storage(view);
         let Some(folder) = head.folder.filter(|_| is_needed) else { return true };
         if self.canaries.run.is_none_or(|it| it.folder != folder) {
@@ -165,10 +167,11 @@ impl Archiver {
         self.canaries.run = Some(Run { count: count.saturating_add(1), ..run });
         self.canaries.began_at_ms = self.now_ms;
         let id = ObjectId { folder, round: head.round, number: first.wrapping_add(count).into() };
-        // This cluster may have been started from a copy of another's disks. Before it deletes
-        // anything, it waits for two of the logged canary intervals, in which a running original
-        // would store a canary and so reveal itself. The logged interval is not lowered until that
-        // wait is over, or a restart would shorten the wait.
+        // This cluster may have been started from a copy of another cluster's disks. The replicated
+        // log records the longest interval between two test objects (canaries). An archiver waits
+        // two such intervals before it deletes anything, so that a running original stores a canary
+        // and reveals itself. The recorded interval is not lowered until that wait is over, or a
+        // restart would shorten the wait.
         let least_ms = if self.has_outwaited(&head.proof) { 0 } else { head.proof.interval_ms };
         let version = head.proof.version;
         let interval_ms = self.interval_ms().max(least_ms);
@@ -239,9 +242,10 @@ impl Archiver {
             }
         }
         let is_majority = |count: usize| 2 * count > others.len() + 1;
-        // A new folder has no confirmed canary yet by which the other servers could recognize the
-        // right storage. If most of them cannot read its first canary, this server may have created
-        // the folder in the wrong storage, so it resigns and lets another server try once.
+        // In a newly created storage folder, no test object (canary) is confirmed yet, so the other
+        // servers cannot check whether their storage is the right one. If most of them cannot read
+        // the first canary, this server may have created the folder in the wrong storage. It then
+        // gives up its role as leader or coordinator, and lets another server try once.
         let is_misplaced = head.proof.is_new
             && is_majority(unseen)
             && head.faults.allows_resigning(self.stamp_ms());
@@ -375,6 +379,6 @@ const CONFIRMATION_TIMEOUT_MS: u64 = 15_000;
 /// Every server tests its storage every 5 s, so after this time the log shows whether another
 /// server can read the proof and could take over.
 const MISSING_MS: u64 = 6000;
-/// How long the published state may take to show the result of a call. It is also the pause after a
-/// canary's upload has failed.
+/// How long the archiver's copy of the replicated state may take to show a log entry that was
+/// applied. It is also the pause after the upload of a test object (canary) has failed.
 const LAG_MS: u64 = 1000;

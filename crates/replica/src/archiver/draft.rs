@@ -1,5 +1,8 @@
-//! Builds the segments that replace some of a room's segments and messages. It applies the patches
-//! and the retention limits, and divides the rest into objects. `history` decides what is replaced.
+//! Builds new *segments* (archived objects with a run of messages) to replace some of a room's
+//! segments and in-memory messages. The module `history` decides which ones are replaced.
+//!
+//! It applies later edits and deletions and the retention limits, and divides the remaining
+//! messages among the new segments.
 
 use std::iter::{repeat, successors};
 use std::ops::Range;
@@ -78,7 +81,8 @@ pub(super) enum Layout {
     /// The messages fill full-size (closed) segments. The remainder forms a smaller, open segment,
     /// which a later flush may merge with newer messages.
     Flush,
-    /// The oldest messages of this timeline are evicted, and the others form closed segments.
+    /// The room's oldest public or direct messages, as the `Timeline` selects, are evicted. The
+    /// remaining messages form new segments (archived objects), which are closed to newer messages.
     ///
     /// The first new segment is as small as the evicted part, and each next one is twice as large.
     /// The next eviction then only has to rewrite a small segment.
@@ -90,7 +94,8 @@ pub(super) enum Layout {
 type Piece<'a> = &'a [Arc<StoredMessage>];
 
 impl Draft {
-    /// Starts replacing the segments in `range`, and the room's oldest messages in memory, `moved`.
+    /// Plans a rewrite that replaces two things by new segments (archived objects with messages):
+    /// the room's segments at the positions `range`, and its oldest in-memory messages, `moved`.
     pub(super) fn new(
         view: View<'_>,
         room: &RoomKey,
@@ -220,8 +225,9 @@ impl Draft {
     /// public and direct messages.
     fn pieces<'a>(&self, messages: Piece<'a>, removed: PerTimeline<usize>) -> Vec<Piece<'a>> {
         let total: usize = messages.iter().map(|stored| stored.bytes()).sum();
-        // Format 6 stored all of a room's messages in one object, which can be huge. One step adds
-        // a limited number of segments, so they may be oversized, and later steps split them again.
+        // Log format 6 stored all of a room's messages in one object, which can be huge. One log
+        // entry may add at most `PIECES` segments (archived objects), so those made from such an
+        // object may exceed the usual size. Later rewrites split them again.
         let size = self.closing_bytes.max(total / (PIECES / 2));
         match self.layout {
             Layout::Fold if !is_oversized(total, self.closing_bytes) => {
@@ -272,8 +278,9 @@ fn by_timeline<'a>(messages: impl IntoIterator<Item = &'a Arc<StoredMessage>>) -
     timelines
 }
 
-/// Divides messages into at most `most` consecutive pieces, whose sizes in bytes are limited by the
-/// successive `sizes`. A piece of one message, and piece number `most`, may exceed the limit.
+/// Divides messages into at most `most` consecutive pieces. Each piece is limited to the next value
+/// of `sizes`, in bytes, with two exceptions: a piece always has at least one message, and the last
+/// allowed piece takes all that remain.
 fn split(
     mut rest: Piece<'_>,
     mut sizes: impl Iterator<Item = usize>,

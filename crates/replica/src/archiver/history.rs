@@ -1,4 +1,5 @@
-//! Decides which of a room's segments are rewritten, and `draft` builds the result.
+//! Decides which of a room's *segments* (archived objects with a run of messages) are rewritten.
+//! The module `draft` builds the new ones.
 //!
 //! A *flush* moves messages from memory into segments. A *drop* removes whole segments that are
 //! beyond the retention limits, and a *cut* removes the oldest part of one. A *fold* rewrites a
@@ -47,8 +48,8 @@ pub(super) struct Visit {
     /// Whether this visit's next job may start before the room's next flush (a move of messages
     /// from memory to the archive). The two take turns, so that neither starves.
     has_turn: bool,
-    /// Whether the visit's last job evicted messages to apply the retention limits. If so, its
-    /// other kinds of work go first next time.
+    /// Whether the last job in this series evicted messages to apply the retention limits. If so,
+    /// other work, such as writing edits into the archive, goes first next time.
     pub(super) has_cut: bool,
 }
 
@@ -68,7 +69,11 @@ impl Visit {
 }
 
 impl<'a> History<'a> {
-    /// Starts a visit at `at_ms`, in Unix milliseconds.
+    /// Starts a *visit*, a series of jobs that brings the room's archived messages within the
+    /// retention limits as of `at_ms`, in Unix milliseconds.
+    ///
+    /// With `folded`, the visit also writes the edits and deletions of messages after that revision
+    /// into the archive.
     pub(super) fn visit(self, at_ms: u64, folded: Option<Revision>) -> Visit {
         let in_memory = self.view.message_bytes(self.room);
         Visit {
@@ -108,9 +113,10 @@ impl<'a> History<'a> {
         } else if planted(Fault::NeverMerges) {
             0
         } else {
-            // A rewrite for edits or deletions changes a segment's size, so merging by size alone
-            // could leave any number of small (open) segments. Those beyond `OPEN_SEGMENTS` are
-            // merged whatever their size.
+            // Recent segments (archived objects) that are not full yet are normally merged by
+            // comparing their sizes. Writing edits or deletions into a segment changes its size, so
+            // that alone could leave any number of small ones. Those beyond `OPEN_SEGMENTS` are
+            // therefore merged whatever their size.
             let smaller = absorbed(&segments[segments.len() - open..], bytes, |_| true);
             smaller.max((open + 1).saturating_sub(OPEN_SEGMENTS)).min(PIECES)
         };
@@ -121,8 +127,8 @@ impl<'a> History<'a> {
         Draft::new(self.view, self.room, Choice { range, layout: Layout::Flush }, moved, excess)
     }
 
-    /// Whether the newest segments grew so fast that the room's size limit would displace its whole
-    /// history in 17 hours.
+    /// Whether the room's newest archived messages arrived so fast that, at this rate, new messages
+    /// would fill its size limit and evict its whole history within 17 hours.
     pub(super) fn is_flooded(self) -> bool {
         let rule = self.view.rule_of(self.room);
         let segments = self.segments();
@@ -234,12 +240,12 @@ impl<'a> History<'a> {
         })
     }
 
-    /// Chooses the segments to rewrite when messages of one timeline (public or direct) are cut
-    /// from the segment at `position`.
+    /// Chooses the segments (archived objects) to rewrite when messages of one timeline, public or
+    /// direct, are evicted from the segment at `position`.
     ///
-    /// The segment's messages of the other timeline remain, and are called a *rest*. Each cut would
-    /// leave such a tiny segment behind, so the new rest is merged with the earlier ones, as in a
-    /// flush.
+    /// That segment's messages of the other timeline remain, and form a tiny segment called a
+    /// *rest*. To keep every eviction from leaving one behind, the new rest is merged with the
+    /// earlier rests of similar or smaller size.
     fn with_rests(self, timeline: Timeline, position: usize) -> Choice {
         let earlier = &self.segments()[..position];
         let rest = self.segments()[position].spans[timeline.other()];
@@ -301,9 +307,11 @@ impl<'a> History<'a> {
     }
 }
 
-/// How many of the newest `segments` are merged with `bytes` of newer messages. A segment joins if
-/// its size, rounded down to a power of two, is at most that of the bytes gathered so far. A
-/// message is therefore rewritten about once each time its segment doubles.
+/// How many of the newest `segments` (archived objects) are merged with `bytes` of newer messages.
+///
+/// Going from newest to oldest, a segment joins if it is no larger than everything gathered so far,
+/// with both sizes rounded down to a power of two. A message is therefore rewritten about once each
+/// time the size of its segment doubles.
 fn absorbed(segments: &[Arc<Stub>], mut bytes: usize, may_join: impl Fn(&Stub) -> bool) -> usize {
     let joining = segments.iter().rev().take_while(|stub| {
         let is_smaller = stub.bytes().checked_ilog2() <= bytes.checked_ilog2();

@@ -17,8 +17,9 @@ pub(super) struct Job {
     pub(super) kind: JobKind,
     stage: Stage,
     pub(super) extent: Extent,
-    /// The archived object that was at `extent.position` in the room when the job began. Once the
-    /// published state has a different one there, it shows the job's result.
+    /// The archived object that was at `extent.position` in the room's list of objects when the job
+    /// began. A different object there shows that the archiver's copy of the replicated state
+    /// includes the job's result.
     began_with: Option<ObjectId>,
     began_at_ms: u64,
     /// Whether the job works on messages rather than state. Messages are stored in several objects
@@ -43,8 +44,8 @@ pub(super) enum JobKind {
     Archive { freed: usize },
     /// Rewrites or drops segments, to apply the retention limits or patches.
     Rewrite,
-    /// Brings an object back into memory. It adds no bytes to the budget if an earlier load has
-    /// reserved them.
+    /// Brings an archived object back into memory. `added` is the bytes that this adds to the
+    /// memory budget, which is 0 if an earlier attempt to load the object has reserved them.
     Load { added: usize },
     /// Copies an object from an old storage folder, such as the one used before a restore, into the
     /// cluster's current folder.
@@ -53,10 +54,12 @@ pub(super) enum JobKind {
 
 #[derive(Debug)]
 enum Stage {
-    /// The job has asked the log to pause the room's writes (A10). The messages up to this revision
-    /// are to be archived; for state it is 0.
+    /// The job has submitted a log entry that pauses the room's writes, so that none can outdate
+    /// the upload. A job for messages will archive those up to this revision. In a job for room
+    /// state, the revision is 0.
     Holding(Revision),
-    /// The room's writes are paused, but until this time the published state may not show that yet.
+    /// The log has paused the room's writes. The job waits until the archiver's copy of the
+    /// replicated state shows the pause, and gives up at `until_ms`.
     Held {
         through: Revision,
         until_ms: u64,
@@ -65,8 +68,9 @@ enum Stage {
     /// A read has failed, and these objects have not arrived. The job now reads the storage's test
     /// object (the proof), to learn whether only they are unreadable or all storage is down (A15).
     Diagnosing(Vec<Archived>),
-    /// The job is uploading `count` more objects. It submits the call only once all are durable, so
-    /// that no stub names a missing object (A1).
+    /// The job is uploading `count` more objects. Only once all are durable does it submit `call`,
+    /// which records them in the log, so that the state never refers to a missing object (rule A1
+    /// of docs/internals/archive.md).
     Uploading {
         call: Call,
         count: usize,
@@ -78,8 +82,8 @@ enum Stage {
     /// The job is submitting calls to the replicated log, one at a time. These are the calls that
     /// remain after the one in flight.
     Submitting(VecDeque<Call>),
-    /// The job is done, but the published state may not show its result yet. The room gets no new
-    /// job until the state does, or until this time.
+    /// The job is done, but the archiver's copy of the replicated state may not include its result
+    /// yet. The room gets no new job until the copy does, or until this time.
     Settling(u64),
 }
 
@@ -247,10 +251,11 @@ impl Archiver {
         self.start(Owner::Job(key), Task::Get(self.proof()));
     }
 
-    /// Ends each job whose read of a segment has stalled, if its room has messages in a nearly full
-    /// memory budget, or if it takes a slot that other rooms need for archiving.
+    /// Ends the jobs that are stalled on reading archived messages and hold up other work.
     ///
-    /// Otherwise one unreadable object could keep the budget full, and so block new messages (A15).
+    /// A job does so if its room has messages in a nearly full memory budget, or if it is an
+    /// archiving job and no further one may start. Otherwise one unreadable object could keep the
+    /// budget full, and so block new messages (rule A15 of docs/internals/archive.md).
     pub(super) fn abandon_slow_fetches(&mut self, view: View<'_>) {
         let slow = self.jobs.iter().filter(|(key, job)| job.has_segments && self.is_slow(key, job));
         let blocking = slow.filter(|(key, job)| {
@@ -367,8 +372,9 @@ impl Archiver {
         });
     }
 
-    /// Removes the finished jobs whose result the published state `view` now shows, and the jobs
-    /// that have waited too long for the state to show their result or their pause of writes.
+    /// Removes the finished jobs whose result is visible in `view`, the archiver's copy of the
+    /// replicated state. Also removes the jobs that have waited too long for that copy to show
+    /// their result, or the pause of their room's writes.
     pub(super) fn settle(&mut self, view: View<'_>) {
         self.jobs.retain(|key, job| match job.stage {
             Stage::Settling(until_ms) => {
@@ -445,7 +451,8 @@ impl Archiver {
     }
 }
 
-/// How long a published state may lag behind the result of a call.
+/// How long a job waits for the archiver's copy of the replicated state to show a log entry of that
+/// job, after the entry was applied.
 const SETTLE_MS: u64 = 500;
 /// How long the archiver leaves a room alone after its second conflict in a row: a write changed
 /// the room during the upload, or the log refused to pause the room's writes.

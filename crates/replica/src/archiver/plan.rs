@@ -1,5 +1,5 @@
-//! Chooses the archiver's next jobs. It sorts the rooms itself, from published states, so that
-//! writes need not maintain an index for the archiver.
+//! Chooses the archiver's next jobs. It sorts the rooms itself, from read-only copies of the
+//! replicated state, so that writes need not maintain an index for the archiver.
 
 use std::collections::{BTreeMap, BinaryHeap};
 use std::ops::Bound::{Excluded, Unbounded};
@@ -43,8 +43,9 @@ pub(super) struct Planner {
     /// For each rule's prefix, when the next archived room with overdue expiries may be loaded into
     /// memory. These loads are spaced out, so that they leave space in the budget for clients.
     next_overdue_ms: BTreeMap<Option<String>, u64>,
-    /// The rooms that were recently loaded for an expiry. Such a load counts against no user's rate
-    /// limit, so repeated ones are paced.
+    /// The archived rooms that were recently loaded into memory because something in their state
+    /// was about to expire. Such a load counts against no user's rate limit, so the archiver spaces
+    /// out further loads of these rooms.
     expired: Recent,
     /// The rooms that a write changed during their last upload. Their writes are paused for the
     /// next upload, so that it can succeed (A10).
@@ -180,10 +181,12 @@ impl Archiver {
         best.into_sorted_vec().into_iter().rev().map(|(rank, name)| (rank, name.clone())).collect()
     }
 
-    /// The rank of a room under `rule` whose state may be archived now.
+    /// The room's place in the order of archiving, and a description of its state. `None` if the
+    /// room is not under `rule`, or its state may not be archived now.
     fn candidate(&self, view: View<'_>, rule: &Rule, name: &RoomName) -> Option<(Rank, Movable)> {
-        // The outbox's room is never archived. Every commit of the outbox needs it, so an outage of
-        // the archive would stop all of them.
+        // `OUTBOX_ROOM` is never archived. The outbox, which relays writes from an application's
+        // PostgreSQL database, stores its cursor there. Each of its commits needs that room, so an
+        // outage of the archive would stop all of them.
         if name.as_str() == OUTBOX_ROOM {
             return None;
         }
@@ -337,11 +340,12 @@ impl Archiver {
         }
     }
 
-    /// Starts a room's next job other than eviction: writing edits into a segment (a fold), loading
-    /// a segment into memory, or copying one to the current folder. `newest` is the room's newest
-    /// segment.
+    /// Starts a room's next job other than eviction: writing edits into a segment (an archived
+    /// object with messages), loading a segment into memory, or copying one to the cluster's
+    /// current storage folder. `newest` is the room's newest segment.
     ///
-    /// It does nothing for a visit that only applies the retention limits after a flush.
+    /// It does nothing if `visit`, the room's series of jobs, only has to apply the retention
+    /// limits after messages were archived.
     fn maintain(&mut self, view: View<'_>, newest: &Archived, visit: &mut Visit) {
         let key = newest.key();
         let history = self.history(view, &newest.room);
@@ -377,12 +381,12 @@ impl Archiver {
         self.place.is_some_and(|place| place.folder != stub.id.folder)
     }
 
-    /// Whether archived state may be loaded now, because something in it expires.
+    /// Whether a room's archived state, in which something expires, may be loaded into memory now.
     ///
-    /// In a budget with an archive, these loads leave space for those of clients. If the budget is
-    /// over three quarters full, or the room was recently loaded for the same reason, the room
-    /// waits until its expiry is overdue. Such rooms are loaded one by one, with a pause after
-    /// each.
+    /// In a budget with an archive, these loads must leave space for the loads that clients cause.
+    /// If the budget is over three quarters full, or the room was recently loaded for another
+    /// expiry, the room waits until its expiry is overdue. Such rooms are loaded one by one, with a
+    /// pause after each.
     fn admit_expiring(&mut self, view: View<'_>, archived: &Archived, is_overdue: bool) -> bool {
         let rule = view.rule_of(&archived.room);
         let Fill { used, limit } = self.fill_after(view, archived);
@@ -469,8 +473,8 @@ impl Archiver {
 const ARCHIVING_JOBS: usize = 32;
 /// The most rooms that are being loaded, copied or rewritten at once.
 const MAINTENANCE_JOBS: usize = 16;
-/// The higher limit on maintenance jobs for taking over an abandoned load, for which writes may be
-/// waiting.
+/// The limit that replaces `MAINTENANCE_JOBS` for finishing a stalled load of archived data into
+/// memory. It is higher because clients' writes may be waiting for that data.
 const TAKEOVER_JOBS: usize = 64;
 /// No further maintenance job starts while the running ones hold this many bytes. The same applies
 /// to archiving.
@@ -501,10 +505,11 @@ const CHECK_MS: u64 = 1000;
 /// State in which something expires within this time is archived last, because it must soon be
 /// loaded again.
 const SOON_MS: u64 = 60_000;
-/// Limits how fast archived rooms with overdue expiries are loaded: at a rate that would fill the
-/// whole budget in this time.
+/// Limits how fast archived rooms are loaded into memory to process their overdue expiries: at a
+/// rate that would fill the whole memory budget in this time.
 ///
-/// Each room then stays in memory for 10 s, so together they take a sixteenth of the budget.
+/// A loaded room stays in memory for 10 s, a sixteenth of this time, so these rooms together take a
+/// sixteenth of the budget.
 const OVERDUE_FILL_MS: u64 = 160_000;
 /// How long before an expiry archived state is loaded.
 const LEAD_MS: u64 = 5000;

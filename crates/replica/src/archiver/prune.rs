@@ -1,9 +1,10 @@
-//! Deletes old backups: those older than the newest complete one (A17) whose retention is over
-//! (A24), and the parts of abandoned uploads (A22).
+//! Deletes old backups: those older than the newest complete one whose retention is over, and the
+//! parts of abandoned uploads (rules A17, A22 and A24 of docs/internals/archive.md).
 //!
-//! Before deleting, it lists the folder's test objects (canaries). An unknown canary means that a
-//! copy of the cluster shares the folder (A8), or that another archiver has taken over. Nothing is
-//! deleted then: backups are ordered by log index, and a copy's indexes are not comparable.
+//! Before deleting, it lists the test objects (canaries) in the cluster's storage folder. An
+//! unknown canary means that a copy of the cluster shares the folder (rule A8), or that another
+//! archiver has taken over. Nothing is deleted then: backups are ordered by log index, and a copy's
+//! indexes are not comparable with this cluster's.
 //!
 //! Pruning does not wait for a new backup, because full storage may have no space for one.
 
@@ -74,9 +75,11 @@ impl Archiver {
     /// this server's storage is the cluster's, and not an outdated copy.
     pub(super) fn prune(&mut self, view: View<'_>, folder: Folder) {
         let proof = &view.head().proof;
-        // A newly confirmed canary shows that no other archiver is still uploading the incomplete
-        // backups, so they count as abandoned. This is decided only between passes: a listing that
-        // began before the confirmation could miss that a backup has been completed since.
+        // Once a test object (canary) that this archiver began after seeing the incomplete backups
+        // is confirmed, no other archiver has taken over. No server is uploading those backups
+        // then, so they count as abandoned. This is decided only while no listing or deletion runs:
+        // a listing that began before the confirmation could miss that a backup has been completed
+        // since.
         if self.pruner.is_idle() && self.canaries.is_renewed(proof) {
             for state in self.pruner.unsealed.values_mut().filter(|it| **it == Unsealed::Noted) {
                 *state = Unsealed::Abandoned;
@@ -113,10 +116,11 @@ impl Archiver {
             });
         }
 
-        // A former archiver's seal (the object that marks a backup as complete) can arrive late,
-        // when its successor has already sent deletions for the backup's parts. The backup then
-        // looks complete only until those take effect. So unless this archiver has itself completed
-        // the newest backup, an earlier complete one is kept too.
+        // A former archiver's upload of a seal (the object that marks a backup as complete) can
+        // reach the storage late, when the next archiver has already sent deletions for that
+        // backup's parts. The backup then looks complete, but is about to lose its parts. So unless
+        // this archiver has itself completed the newest backup, an earlier complete one is kept
+        // too.
         let unsealed = &self.pruner.unsealed;
         let kept = catalog
             .newest()

@@ -53,8 +53,9 @@ pub(super) struct Sweeper {
     pub(super) completed_at_ms: Option<u64>,
 }
 
-/// The stage of a sweep. From `Starting` to `Listed`, the id holds the sweep's folder and the round
-/// that it starts.
+/// The stage of a sweep, which finds and deletes unreferenced archived objects. From `Starting` to
+/// `Listed`, the `ObjectId` only carries the storage folder to sweep and the sweep's number
+/// (round).
 #[derive(Debug, Default)]
 enum Stage {
     #[default]
@@ -66,7 +67,8 @@ enum Stage {
     Listing(ObjectId),
     Listed(ObjectId, Vec<ObjectId>),
     /// The sweep is checking which of the objects marked for deletion are still needed by retained
-    /// backups. Meanwhile the `Sparing` holds those objects, instead of the `Garbage`.
+    /// backups. For this check, the list of those objects has moved from `Garbage::noted` into the
+    /// `Sparing`.
     Sparing(Garbage, Box<Sparing>),
     /// The sweep has found this object, which another cluster seems to have written, and asks the
     /// log to confirm that. If so, the archiver closes the folder for both clusters, and moves to a
@@ -227,9 +229,10 @@ impl Archiver {
         self.start(Owner::Report, Task::Call(FaultOp::Swept { has_failed }.into()));
     }
 
-    /// Compares the folder's listing with the objects that the state refers to, to find
-    /// unreferenced ones and another cluster's. `view` must have reached the sweep's round,
-    /// `own.round`.
+    /// Compares the listing of the storage folder with the objects that the replicated state refers
+    /// to, to find unreferenced objects and those that another cluster wrote.
+    ///
+    /// The state `view` must already include the start of this sweep, whose number is `own.round`.
     fn compare(&mut self, view: View<'_>, own: ObjectId, mut listed: Vec<ObjectId>) -> Stage {
         if let Some(&id) = listed.iter().find(|id| view.head().is_foreign(**id)) {
             self.start(Owner::Sweep, Task::Call(Op::Foreign(id).into()));
@@ -264,9 +267,10 @@ impl Archiver {
         let next_sweep_ms =
             if deletes { self.after(self.period_ms) } else { self.second_sweep_ms(view) };
         let mut garbage = Garbage { noted, new, deletes, next_sweep_ms };
-        // Retained backups may need some of the objects to delete. The search for those starts from
-        // the last backup that this archiver completed. If it has completed none, only test objects
-        // (canaries) can be due for deletion (A18), and no backup needs them.
+        // Retained backups may need some of the objects to delete. The search for those objects
+        // starts from the last backup that this archiver completed. If it has completed none, there
+        // is nothing to search for: room data is deleted only after such a backup (rule A18 of
+        // docs/internals/archive.md), and no backup needs the test objects (canaries).
         if let Some(seal) = self.backups.completed
             && deletes
             && self.generations.is_used()
@@ -287,9 +291,9 @@ impl Archiver {
                 // only in its own (A7).
                 let noted = sparing.unnamed.into_iter().filter(|id| id.folder == folder).collect();
                 let stage = self.begin_deleting(Garbage { noted, ..garbage });
-                // The objects that retained backups need stay marked for deletion. If a later sweep
-                // found them as new garbage instead, it would wait for another backup before
-                // deleting.
+                // The objects that retained backups need are not deleted, but stay marked for
+                // deletion. Without the mark, a later sweep would treat them as newly unreferenced,
+                // and wait for yet another backup before it deletes anything.
                 self.sweeper.noted.get_or_insert_default().extend(sparing.spared);
                 stage
             }
@@ -318,14 +322,16 @@ impl Archiver {
     /// matters if this cluster was started from a copy of a running cluster's disks: the original
     /// then sweeps first, and finds the copy's test object (canary) in time.
     fn second_sweep_ms(&self, view: View<'_>) -> u64 {
-        // A wrong clock may have dated the last deletion in the future. The distance is absolute,
-        // so that such a deletion does not count as recent in every term.
+        // A wrong clock may have dated the last deletion far in the future, so use the absolute
+        // difference from now. Otherwise every new leader would treat that deletion as recent, and
+        // put off its own.
         let since_ms = view.head().deleted_at_ms.abs_diff(self.stamp_ms());
         let due_at_ms = self.after((self.period_ms / 2).saturating_mul(3).saturating_sub(since_ms));
-        // A new archiver may delete only after a wait, in case its cluster is a copy whose original
-        // still uses the folder. That wait delays the next sweep by at most one period. A copy with
-        // a short period thus keeps sweeping without deleting, and finds the original's canary
-        // early.
+        // A new archiver may delete only after a wait, in case its cluster was started from a copy
+        // of another's disks and the original still uses the storage folder. That wait delays the
+        // next sweep by at most `period_ms`, the usual time between sweeps. If that time is short,
+        // a copied cluster thus keeps sweeping without deleting, and finds the original's test
+        // object (canary) early.
         let outwaited_at_ms =
             self.outwaited_at_ms(&view.head().proof).min(self.after(self.period_ms));
         due_at_ms.max(self.after(self.period_ms.min(SECOND_SWEEP_MS))).max(outwaited_at_ms)

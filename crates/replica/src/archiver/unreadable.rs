@@ -1,9 +1,10 @@
-//! Keeps the objects that the storage does not deliver out of the archiver's jobs, and notices
-//! their return (A15).
+//! Keeps archived objects that cannot be read out of the archiver's jobs, and notices when they
+//! become readable again (rule A15 of docs/internals/archive.md).
 //!
 //! The archiver first *sets an object aside*: it plans jobs without it for a while. That needs no
-//! log entry, so it is immediate and works in every log format. The driver confirms the failure
-//! before it flags the object as unreadable in the replicated state.
+//! log entry, so it is immediate and works in every log format. The driver (the server code that
+//! runs the archiver) confirms the failure before it flags the object as unreadable in the
+//! replicated state.
 
 use std::collections::BTreeMap;
 

@@ -62,8 +62,9 @@ impl Uploads {
         if self.unfinished.values().any(is_lasting) {
             return Some(true);
         }
-        // If no upload has been attempted for a while, no memory budget needs space. Clients'
-        // writes then succeed, so the fault is cleared although no upload has succeeded.
+        // The archiver uploads rooms to make space in memory budgets. If it has attempted no upload
+        // for a while, no budget needs space, and clients' writes succeed. Uploads are then no
+        // longer reported as failing, although none has succeeded.
         let is_idle = self.unfinished.is_empty() && watched_ms >= RETRIED_MS;
         let works = self.has_succeeded && self.unfinished.values().all(|it| it.failures == 0);
         (is_idle || works).then_some(false)
@@ -94,8 +95,8 @@ const STALLED_MS: u64 = 15_000;
 /// The archiver forgets a room's failed upload if no retry follows within this time, because the
 /// room evidently no longer needs the upload.
 const RETRIED_MS: u64 = 10_000;
-/// The time between two checks of the uploads. By then, the published state shows the previous
-/// report.
+/// The time between two checks of whether uploads keep failing. By then, the archiver's copy of the
+/// replicated state includes the result that the previous check logged.
 const CHECK_MS: u64 = 500;
 /// The most rooms whose uploads are followed.
 const ROOMS: usize = 4096;

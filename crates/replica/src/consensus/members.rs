@@ -1,8 +1,9 @@
-//! Membership changes (R40–R43): the leader's checks, and how a server switches to the next member
-//! list.
+//! Membership changes (rules R40–R43 of docs/internals/replication.md): the leader's checks, and
+//! how a server switches to the next member list.
 //!
-//! Two lists never decide concurrently. The entry that names the next list is the last one under
-//! the current list, and only the next list counts from its first epoch on.
+//! The old and the new members never commit entries at the same time. The log entry that contains
+//! the new list is the last one under the old list. From the new list's first epoch on, only its
+//! members count toward a quorum.
 
 use std::fmt;
 
@@ -151,8 +152,9 @@ impl Consensus {
         let Some(Op::Command(Command::Members(next))) = entry else { return true };
         let Role::Leader(leader) = &self.role else { return false };
         let has = |id: &NodeId| {
-            // A joining server counts only with the disk (boot id) that the membership entry names.
-            // If it has lost that disk since, it has no vote.
+            // The membership entry names a joining server together with its boot id, the random id
+            // of its disk. The server counts toward the quorum only with that disk. If it has lost
+            // the disk since, it has no vote.
             let hello = self.peers.get(id).and_then(|peer| peer.hello.as_ref());
             let joins = hello.is_some_and(|hello| next.joins == Some((*id, hello.boot)));
             let acked = leader.followers.get(id).and_then(|follower| follower.acked);

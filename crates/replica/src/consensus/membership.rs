@@ -27,9 +27,12 @@ impl Consensus {
         self.try_bootstrap();
     }
 
-    /// The members' boot ids, if this can only be the cluster's first start: this server leads
-    /// epoch 0 and is empty, and all other members report on their current connections that they
-    /// are empty too (R26). One empty disk proves nothing.
+    /// Each member's boot id (the random id of its disk), if this can only be the cluster's first
+    /// start.
+    ///
+    /// That is so if this server is the designated leader of epoch 0 and has no data, and all other
+    /// members report on their current connections that they have none either (R26). One empty disk
+    /// proves nothing, because it may replace a lost one.
     fn founders(&self) -> Option<Vec<(NodeId, Boot)>> {
         let me = self.config.me;
         let boot = self.stored.boot.filter(|_| self.boot_is_durable())?;
@@ -81,8 +84,9 @@ impl Consensus {
         self.is_bootstrapping = true;
     }
 
-    /// Once the first entry is durable, the process that created it leads epoch 0 without an
-    /// election (R0).
+    /// Makes this server the leader of epoch 0 without an election, if this process created the
+    /// cluster's first log entry. Call it once that entry is durable (rule R0 of
+    /// docs/internals/replication.md).
     pub(super) fn lead_if_bootstrapping(&mut self) {
         if std::mem::take(&mut self.is_bootstrapping) && self.stored.promised == Epoch(0) {
             let all: BTreeSet<_> = self.config.members.ids().collect();
@@ -100,10 +104,12 @@ impl Consensus {
         (init.boots.contains(&(node, boot)) && !withheld).then_some(entry)
     }
 
-    /// Sends the bootstrap entry (INIT) to an empty server that INIT lists, regardless of which
-    /// server leads (R26). If the cluster starts from a backup, the receiver then fetches the
-    /// backup. In that case a leader sends nothing, because its NEWEPOCH announcement already
-    /// starts the transfer.
+    /// Sends the log's first entry (INIT), which created the cluster, to an empty server that it
+    /// lists as a member. Any server may do so, not just the leader (R26).
+    ///
+    /// If the cluster starts from a backup, the receiver then fetches the backup. In that case a
+    /// leader sends nothing, because the announcement of its epoch (NEWEPOCH) already makes the
+    /// receiver start that transfer.
     pub(super) fn offer_init(&mut self, node: NodeId) {
         let Some(entry) = self.init_naming(node).cloned() else { return };
         let copies = matches!(&entry.op, Op::Init(init) if init.restored);

@@ -38,7 +38,8 @@ pub(super) struct Peer {
     pub(super) hello: Option<Hello>,
     /// Whether the peer has reported being a voter, in HELLO or a later acknowledgement.
     pub(super) voter: bool,
-    /// Whether the peer has agreed to an election, so that a candidate can expect its vote (R8a).
+    /// Whether the peer has agreed that an election should be held, so that a candidate can expect
+    /// its vote (rule R8a of docs/internals/replication.md).
     pub(super) agreed: bool,
     /// When the last message arrived from the peer.
     pub(super) last_received: Instant,
@@ -198,8 +199,9 @@ impl Consensus {
         }
     }
 
-    /// Notes that bytes of an incomplete message are arriving, which keeps the connection open.
-    /// They say nothing about the peer's role or log, so no other timer moves (R3, R21, R34).
+    /// Notes that bytes of an incomplete message are arriving, which postpones the connection's
+    /// timeout. The bytes show nothing about the peer's role or log, so they postpone no other
+    /// timeout (rules R3, R21 and R34 of docs/internals/replication.md).
     pub(super) fn handle_bytes(&mut self, node: NodeId, link: PeerLink) {
         if let Some(peer) = self.peers.get_mut(&node).filter(|peer| peer.link == link) {
             peer.receiving = Some(self.now);
@@ -354,9 +356,9 @@ impl Consensus {
         self.report_lost();
     }
 
-    /// Closes all peer connections, so that the HELLO on the new ones announces this server's new
-    /// state (R26, R42). This does not count as losing the leader, unless the leader stays silent
-    /// afterwards.
+    /// Closes all peer connections, so that the handshake (HELLO) on the new ones announces this
+    /// server's new cluster id or member list (R26, R42). The server still counts as in contact
+    /// with its leader, unless the leader stays silent afterwards.
     pub(super) fn close_all_links(&mut self, why: CloseReason) {
         let contact = self.contact.take();
         for node in self.peers.keys().copied().collect::<Vec<_>>() {
@@ -377,8 +379,11 @@ impl Consensus {
         }
     }
 
-    /// Discards a connection and its state. Received entries and lease grants are tracked anew on
-    /// the next connection (R13, R18). Both ends keep the progress of a snapshot transfer.
+    /// Discards a peer connection and its state.
+    ///
+    /// The record of which log entries the peer has received, and of the read leases granted over
+    /// the connection, starts afresh on the next one (R13, R18). Both servers keep the progress of
+    /// a snapshot transfer.
     fn drop_link(&mut self, node: NodeId) {
         let Some(peer) = self.peers.remove(&node) else { return };
         self.outputs.push_back(Output::Unlinked { peer: node, link: peer.link });

@@ -38,12 +38,14 @@ use crate::command::Cause;
 pub(super) struct Demand<'a> {
     /// The size of each changed room, in the order of their names. The limit is `room_state_bytes`.
     pub(super) rooms: &'a [Total],
-    /// For each changed room with `members_write = "own"`, the bytes of the committing member's own
-    /// entries. Each total carries the whole room's limit, of which a member may use a fraction.
+    /// For each changed room whose rule has `members_write = "own"`, the size of the state entries
+    /// that belong to the committing member. The limit in each `Total` is the whole room's, and one
+    /// member may use only the fraction `1 / MEMBER_SHARES` of it.
     pub(super) members: &'a [Total],
     /// The budgets of the changed rooms, in the order of their prefixes.
     pub(super) budgets: &'a [Budget],
-    /// The number of the session's ephemeral entries, and how it changes.
+    /// The number of the session's ephemeral entries (state entries that are deleted when the
+    /// session ends), and how the commit changes that number.
     pub(super) ephemeral: (usize, Growth),
 }
 
@@ -119,8 +121,9 @@ pub(super) struct LoadBudget {
     /// Whether the budget's room rule still has `archive_bytes`. Only then does the archiver make
     /// space, by moving other rooms out of memory.
     pub(super) is_archived: bool,
-    /// The bytes of the commit's rooms that are already in memory. Loading its other rooms could
-    /// push these out to the archive. The value is 0 in a log before [`FORMAT_10`].
+    /// The size of the rooms that the commit needs and that are already in memory. Loading the
+    /// commit's archived rooms could push these out to the archive. The value is 0 if the log's
+    /// format is older than [`FORMAT_10`].
     pub(super) resident: usize,
 }
 
@@ -143,15 +146,17 @@ pub(super) struct MessageDemand {
 pub(super) enum Denial {
     /// The commit is refused for good. Unlike `Blocked`, the refusal is the commit's final result.
     Refused(Cause, usize),
-    /// The commit changes nothing and has no result, so it may be submitted again (A6).
+    /// The commit cannot be applied now. It changes nothing, and no result is stored for it, so a
+    /// retry is checked afresh (rule A6 of docs/internals/archive.md).
     Blocked(Obstacle, usize),
 }
 
 /// Checks a commit whose rooms are in memory against each limit in turn, and reports the first that
 /// it exceeds.
 ///
-/// A budget with `archive_bytes` is checked by `archived`, which applies the rules of the log's
-/// format. It receives the budget's position in `demand`, and how much of `archive_bytes` is used.
+/// A budget whose room rule has `archive_bytes` is checked by the callback `archived`, because
+/// those checks differ between log formats. The callback receives the budget's index in
+/// `demand.budgets`, and how much of `archive_bytes` is used.
 pub(super) fn admit(
     demand: &Demand<'_>,
     archived: impl Fn(usize, Fill) -> Result<(), Denial>,
@@ -203,11 +208,12 @@ fn check_load_sizes(loads: &[Load], budgets: &[LoadBudget]) -> Result<(), (Obsta
     Ok(())
 }
 
-/// Whether a member may send the first message of a room, given how full `archive_bytes` is.
+/// Whether a member may send the first message of a room, given how much of the archive's size
+/// limit, `archive_bytes`, is used.
 ///
-/// The last eighth is reserved for existing rooms. A room's first message counts as 64 KiB, and
-/// messages have no limit per user. One member could otherwise create rooms until the existing ones
-/// have no space left.
+/// The last eighth of that limit is reserved for rooms that already have messages. A room's first
+/// message counts as 64 KiB toward the limit, and messages have no limit per user. One member could
+/// otherwise create rooms until the existing ones have no space left.
 pub(super) const fn admits_new_room(archive: Fill) -> bool {
     archive.is_below_last_eighth()
 }

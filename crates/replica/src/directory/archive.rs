@@ -73,8 +73,8 @@ pub const SINCE: Format = Format(6);
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Archive {
     pub(super) head: Arc<Head>,
-    /// When each recently loaded object became visible, in Unix milliseconds. The archiver leaves
-    /// that data in memory for [`LOADED_MS`].
+    /// For each room whose archived data was recently loaded back into memory, when the load
+    /// finished, in Unix milliseconds. The archiver leaves that data in memory for [`LOADED_MS`].
     pub(super) loaded: OrdMap<Key, u64>,
     loaded_by_time: OrdSet<Loaded>,
     pub(super) weights: Weights,
@@ -116,9 +116,11 @@ pub(crate) struct Head {
     pub(crate) proof: Arc<Proof>,
     #[serde(with = "Since::<7>")]
     pub(crate) faults: Faults,
-    /// For each archive folder that a restored cluster has stopped using, when the restored backup
-    /// was taken, in Unix milliseconds. In a file that `rescue` wrote, the current folder has a
-    /// date too.
+    /// For each storage folder that the cluster stopped using because it was restored from a
+    /// backup, when that backup was taken, in Unix milliseconds.
+    ///
+    /// In a backup file that `rollcall rescue` exported from a stopped server's disk, the current
+    /// folder has a date too.
     #[serde(with = "Since::<9>")]
     backup_dates: BTreeMap<Folder, u64>,
 }
@@ -404,10 +406,11 @@ impl Database {
         true
     }
 
-    /// The calls that bring the archived `object` back into memory through the log, in order,
-    /// without the parts that are already loaded.
+    /// The log writes (calls) that bring the archived `object` back into memory, in order, without
+    /// the parts that are already loaded.
     ///
-    /// The list is empty unless the object is a room's state or its newest segment of messages.
+    /// Only a room's state or its newest object of messages can be loaded. For any other object,
+    /// the list is empty.
     pub fn load_calls(&self, object: &Arc<Object>) -> impl Iterator<Item = Call> + Send + use<> {
         self.load_calls_of(object, PART_ITEMS)
     }
@@ -450,8 +453,9 @@ impl Database {
         self.note_moved_state(room, before, Some(StatePlace::Archive));
     }
 
-    /// Updates a room's bookkeeping and its use of `archive_bytes` after its state has moved to
-    /// `place`. `archived` is the size of the room's archived state before the move.
+    /// Records that a room's state is now in `place` (memory or the archive), and updates how much
+    /// of `archive_bytes` the room uses. `archived` is the size of the room's archived state before
+    /// the move.
     fn note_moved_state(&mut self, room: &RoomKey, archived: usize, place: Option<StatePlace>) {
         self.change_messages(|messages| messages.mark_state(room.history(), place));
         self.resize_archived_state(room, archived);
@@ -459,8 +463,9 @@ impl Database {
 }
 
 impl Directory {
-    /// Makes the state refer to its archived objects in `folder`, under the same names. A restore
-    /// puts the objects there for the next cluster incarnation.
+    /// Changes every reference to an archived object so that it points into the storage folder
+    /// `folder`, and keeps the rest of the object's name. A restore puts a backup's objects there,
+    /// for the restored cluster to use.
     #[must_use]
     pub fn into_folder(mut self, folder: Folder) -> Self {
         for archived in self.database.clone().archived() {
@@ -488,9 +493,9 @@ impl Directory {
         let left = if head.is_fresh {
             head.old_folders.last().copied()
         } else {
-            // A backup file that refers to archived objects without containing them comes from the
-            // `rescue` command. Its state can be much older than the file, so the file's date is
-            // not recorded.
+            // A backup file that refers to archived objects without containing them was exported
+            // from a stopped server's disk by `rollcall rescue`. Its state can be much older than
+            // the file, so `at_ms` is not recorded as the date of its storage folder.
             head.folder.filter(|_| !has_objects)
         };
         // If an earlier restore has already dated the folder, keep that date. A second restore does
@@ -501,11 +506,13 @@ impl Directory {
         self
     }
 
-    /// Records how recent a state from the `rescue` command is, by dating its archive folder with
-    /// the time of the last call in its log. A restore prefers that date to the file's own.
+    /// Records how recent a state is that `rollcall rescue` exported from a stopped server's disk.
     ///
-    /// Every periodic backup logs a call (for a canary, a test object) after it has copied the
-    /// state. The rescued state therefore includes exactly the backups up to the recorded date.
+    /// The state's archive folder is dated with the time of the last call (a write outside any
+    /// session) in that server's log. A restore prefers this date to that of the exported file.
+    ///
+    /// Every periodic backup logs a call, for a storage test, after it has copied the state. The
+    /// exported state therefore includes the data of exactly the backups up to the recorded date.
     #[must_use]
     pub fn rescued_at(self, last_call_ms: Option<u64>) -> Self {
         let format = self.format();

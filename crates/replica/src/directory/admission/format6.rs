@@ -10,8 +10,8 @@ use crate::command::Cause;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::directory) enum Lifetimes {
     None,
-    /// The commit writes entries with a lifetime, but only in rooms in which its token subject
-    /// already has an ephemeral entry.
+    /// The commit writes state entries with a lifetime, but only in rooms that its token subject
+    /// already keeps in memory with an ephemeral entry (one that ends with its session).
     InPinnedRooms,
     InOtherRooms,
 }
@@ -30,10 +30,11 @@ pub(in crate::directory) struct Pinned {
 /// Checks whether the archived rooms that a commit needs may be loaded into memory.
 ///
 /// The error has the obstacle and the position in `loads` of the room to report. [`Obstacle::Stub`]
-/// means that no limit is in the way, so the loads may start.
+/// means that the room is merely still archived: no limit is in the way, so the loads may start.
 ///
-/// `held` measures what the subject holds or pins in the budget at a position, or returns `None`
-/// without a subject. It is called at most once per budget.
+/// `held` receives a position in `budgets`. It returns the bytes of that budget that the commit's
+/// token subject holds or keeps in memory, or `None` if the commit has no subject. It is called at
+/// most once per budget.
 pub(in crate::directory) fn admit_loads(
     loads: &[Load],
     budgets: &[LoadBudget],
@@ -96,9 +97,9 @@ fn share_obstacle(
 ) -> Option<Obstacle> {
     let Fill { used, limit } = budget.fill;
     if budget.fill.excess() > 0 {
-        // The budget is over three quarters full, so the archiver is moving rooms out. Only in this
-        // case is the subject limited by all the state that it holds, and not just by the rooms
-        // that it keeps in memory with expiring entries.
+        // The budget is over three quarters full, so the archiver is moving rooms out of memory. In
+        // this case, all state that the token subject holds counts toward its share. In an emptier
+        // budget, only the rooms that it keeps in memory with expiring entries are limited.
         let limit = limit.saturating_sub(pinned().of_others);
         budget.exceeds_share(share, limit).then_some(Obstacle::StateShare)
     } else if used > limit / 2 && lifetimes == Lifetimes::InOtherRooms {
@@ -115,9 +116,10 @@ fn share_obstacle(
 /// does not need an edited message's whole room in memory.
 pub(in crate::directory) const fn admit_messages(demand: MessageDemand) -> Result<(), Obstacle> {
     let MessageDemand { fill: Fill { used, limit }, archive, added, needed } = demand;
-    // The archiver never moves the newest messages, which can take half of the budget. If the
-    // existing messages that the write needs in memory take over a quarter, they might never fit
-    // beside those. They are then left out of the total, so that the write does not wait forever.
+    // The archiver never moves the newest messages out of memory, and they can take half of the
+    // budget. A write may also need existing messages in memory (`needed`), as an edit does. If
+    // those take over a quarter of the budget, they might never fit beside the newest ones. They
+    // are then not counted as used, so that the write does not wait forever.
     let used = if needed > limit / 4 { used.saturating_sub(needed) } else { used };
     if added == 0 {
         Ok(())

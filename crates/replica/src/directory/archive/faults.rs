@@ -38,8 +38,9 @@ pub struct Faults {
 pub enum Space {
     /// More than an eighth is free.
     Ample,
-    /// At most an eighth is free. Loads from the archive into such a memory budget are refused, and
-    /// so are members' new rooms under such an `archive_bytes`.
+    /// At most an eighth of the limit is free. If the limit is a memory budget, loading archived
+    /// data into it is refused. If it is `archive_bytes`, a member's first message in a new room is
+    /// refused.
     Scarce,
     /// Nothing is free.
     UsedUp,
@@ -65,8 +66,8 @@ pub(crate) enum FaultOp {
     /// thereby becomes the last choice as coordinator. A leader transfers its leadership outside
     /// the log.
     Resign(NodeId),
-    /// Flags an archived object whose reads keep failing. A later `Lost` step for the object clears
-    /// this flag, whether its `is_lost` is true or false.
+    /// Flags an archived object whose reads keep failing. A later `FaultOp::Lost` entry for the
+    /// object clears the flag, whether that entry reports the object as lost or as intact.
     Unreadable(#[serde(with = "OnlySince::<8>")] Key, ObjectId),
     Uploads {
         #[serde(with = "OnlySince::<8>")]
@@ -208,9 +209,10 @@ impl Database {
         let mut stub = Stub::clone(&archived.stub);
         stub.is_lost = condition == Condition::Lost;
         stub.is_unreadable = condition == Condition::Unreadable;
-        // If the damaged object was partly loaded into memory, end that load. It cannot finish, and
-        // would keep the room's newer messages from being archived. The object still has copies of
-        // the messages that were already loaded, so mark it to be rewritten without them.
+        // If the damaged object was partly loaded into memory, end that load, because it cannot
+        // finish and would keep the room's newer messages from being archived. The messages that
+        // were already loaded are now both in memory and in the object, so `has_evicted` marks the
+        // object to be rewritten without them.
         if condition != Condition::Intact
             && key.kind == Kind::Messages
             && self.format() >= FaultOp::JOBS_SINCE

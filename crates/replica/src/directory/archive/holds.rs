@@ -13,11 +13,11 @@ use crate::directory::Database;
 use crate::fault::{Fault, planted};
 use crate::{Format, clock};
 
-/// The *holds*, which pause the writes to a room while the archiver uploads it, each with its
-/// latest end in Unix milliseconds.
+/// The *holds*, which pause the writes to a room while the archiver uploads it. Each has the time
+/// at which it times out, in Unix milliseconds.
 ///
-/// An edit carries no timestamp, so applying it cannot check whether a hold has timed out. The
-/// command `ExpireRecords` therefore removes the holds that have.
+/// The log entry for a message edit carries no timestamp, so applying it cannot check whether a
+/// hold has timed out. The command `ExpireRecords` therefore removes timed-out holds.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Holds(BTreeMap<Key, u64>);
 

@@ -32,7 +32,7 @@ pub struct Object {
 /// The stored content of an archived object, or of a part of one.
 ///
 /// The public messages and the direct messages are each ordered newest first, because they are
-/// loaded back into memory in that order (A5).
+/// loaded back into memory in that order (rule A5 of docs/internals/archive.md).
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) enum Items {
     State(Vec<(StateKey, StoredEntry)>),
@@ -182,7 +182,8 @@ impl Items {
         }
     }
 
-    /// The value of [`Stub::marks`], which shows whether the outbox wrote any of these items.
+    /// The value of [`Stub::marks`], which shows whether any of these items came from the outbox,
+    /// the relay of writes from an application's PostgreSQL database.
     ///
     /// For state, it is the number of entries that the outbox wrote. For messages, it is the time
     /// of the outbox's latest batch among them, in Unix seconds.

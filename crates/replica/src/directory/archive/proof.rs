@@ -48,9 +48,9 @@ pub(crate) struct Proof {
     /// The first round (sweep number) whose canaries must not be deleted yet. Those of earlier
     /// rounds are over five minutes old.
     young_from: u32,
-    /// A recent round (sweep number) and the time at which it began. Five minutes after that time,
-    /// it becomes `young_from`, so that the test objects (canaries) of earlier rounds may be
-    /// deleted.
+    /// The number (round) of a recent sweep for unreferenced objects, and when that sweep began.
+    /// Five minutes later, this round is copied to `young_from`, which allows deleting the test
+    /// objects (canaries) stored before that sweep.
     aging: RoundStart,
 }
 
@@ -108,8 +108,9 @@ pub(crate) enum ProofOp {
         report: Report,
     },
     Confirm(ObjectId),
-    /// Stops using this archive folder, so that the archiver starts a new one, as it does after the
-    /// `rescue` command.
+    /// Makes the cluster stop writing to this folder of the archive storage, so that the archiver
+    /// creates a new one, as it does after `rollcall rescue`. With `only_if_new`, the step applies
+    /// only to a folder that holds no data yet.
     Abandon {
         folder: Folder,
         only_if_new: bool,
@@ -199,7 +200,8 @@ impl Head {
         Arc::make_mut(&mut self.proof)
     }
 
-    /// Applies a step that changes the proof. Returns `None` if the step is outdated.
+    /// Applies a log entry that changes the record of the archive's storage tests (`Proof`).
+    /// Returns `None` if the entry is outdated.
     pub(super) fn apply_proof(&mut self, op: &ProofOp) -> Option<()> {
         match *op {
             ProofOp::Canary { id, first, version, interval_ms } => {

@@ -113,9 +113,10 @@ pub struct Recovery {
     /// a later revision. It is the revision of the last direct message in the room's preceding
     /// objects, or of the room's last erasure if that is later.
     earlier_direct: Revision,
-    /// The revision of the room's last evicted direct message, which keeps evicted messages out of
-    /// the rebuilt object. It is 0 unless it is older than the last direct message of the object
-    /// that is being rebuilt.
+    /// The revision of the room's last evicted direct message. Direct messages up to it are left
+    /// out of the rebuilt object.
+    ///
+    /// It is 0 instead if the eviction has reached the last direct message of the lost object.
     evicted_direct: Revision,
     /// The edits and deletions (patches) that memory holds for the messages of the object that is
     /// being rebuilt. They are newer than that object was, so they override the copies of those
@@ -169,9 +170,11 @@ pub(crate) struct Adoption {
 }
 
 impl Search {
-    /// Starts a search for objects from which those in `lost` can be rebuilt. Without
-    /// `wants_older`, it skips the objects of folders and rounds before that of the oldest lost
-    /// one.
+    /// Starts a search for archived objects from which those in `lost` can be rebuilt.
+    ///
+    /// An object's name shows roughly when it was written: by which cluster incarnation, and after
+    /// which sweep for unreferenced objects. Unless `wants_older` is set, the search skips the
+    /// objects that are older by that measure than every lost one.
     #[must_use]
     pub fn new<'a>(
         database: &Database,
@@ -186,9 +189,10 @@ impl Search {
             search.oldest = search.oldest.min(age);
             let key = archived.room.history();
             let messages = database.messages();
-            // An object with extra messages in the lost one's range counts as outdated, because
-            // those were deleted since. For direct messages that can be wrong: the start of their
-            // range is not recorded, so the extra ones may just have been evicted. They are
+            // If another object has more messages in the lost object's range of revisions than the
+            // lost one had, it counts as outdated, because the extra messages were deleted since.
+            // For direct messages that can be wrong: the start of their range is not recorded, so
+            // the extra ones may just have been evicted. The numbers of direct messages are
             // therefore compared only in a room that has had a direct message deleted.
             let direct = messages.has_deleted_direct(key).then_some(Direct);
             let extents = [Public].into_iter().chain(direct).map(|timeline| Extent {
@@ -214,7 +218,8 @@ impl Search {
         !id.is_canary() && self.age(id) >= self.oldest
     }
 
-    /// Identifies an object by the room name inside it. `modified_ms` is when it was stored, in
+    /// Decodes the fetched object `id`, and remembers it as a source for rebuilding if it holds
+    /// data of the same room and kind as a lost object. `modified_ms` is when it was stored, in
     /// Unix milliseconds.
     pub fn note(&mut self, id: ObjectId, modified_ms: u64, bytes: &[u8]) {
         let Some(object) = Object::decode(id, bytes) else { return };
@@ -499,8 +504,9 @@ impl Database {
                 messages.drop_folded(key.room.history(), &lost.stub, *as_of, at_ms);
                 messages.forget_newest(key.room.history(), spans[Public].last);
             });
-        // Discard the lost state before adopting the rebuilt one. The bytes counted toward each
-        // member's share, and any partly loaded entries, describe the lost object.
+        // Before the room switches to the rebuilt state, discard what memory still records about
+        // the lost object: the bytes counted toward each member's share, and any partly loaded
+        // entries.
         } else if let blocked @ Called::Blocked(_) = self.discard(lost.clone())? {
             return Some(blocked);
         }

@@ -1,9 +1,10 @@
-//! A limit of archived rooms is lowered only after every server's configuration has stated the
+//! A limit of archived rooms is lowered only after every server's configuration file has had the
 //! lower value for some time (A9 of docs/internals/archive.md).
 //!
-//! This file defines what a configuration states. `reports` replicates that for every server,
-//! `derive` computes the rules to log from it, and `delay` times their reductions. `held` and
-//! `loss` explain the result to operators.
+//! This module defines which limits a configuration file sets and which it omits. Of its
+//! submodules, `reports` replicates each server's configuration, `derive` computes from those the
+//! room rules to write to the log, and `delay` makes lower limits wait. `held` and `loss` explain
+//! the result to operators.
 
 mod delay;
 mod derive;
@@ -38,8 +39,8 @@ pub enum Limit {
     MessageAge,
     /// `room_message_bytes`
     RoomMessageBytes,
-    /// `state_age_s`. Omitting this key counts as explicitly configuring no limit, unlike for the
-    /// other two.
+    /// `state_age_s`. A room rule that omits this key counts as asking for no limit. An omitted
+    /// `message_age_s` or `room_message_bytes` is instead taken from the top-level settings.
     StateAge,
 }
 
@@ -84,7 +85,8 @@ impl ConfiguredRules {
     /// `chat/`. The file then lacks the rule, and says nothing about these rooms' limits.
     fn statement(&self, prefix: &str, current: &Rule) -> Option<Statement<'_>> {
         let rule = self.of_history(prefix);
-        // Of two prefixes that match the same text, the longer sorts later.
+        // Both prefixes match these rooms, so the longer one sorts later, and this comparison of
+        // the strings compares their lengths.
         (rule.prefix >= current.prefix).then_some(Statement { configured: self, rule })
     }
 }
@@ -135,12 +137,16 @@ impl Statement<'_> {
         self.rule.message_bytes.filter(|_| !self.rule.is_archived())
     }
 
-    /// Whether the rule deliberately turns off the archive of the logged rule `current`.
+    /// Whether this rule from a configuration file deliberately turns off the archive of `current`,
+    /// the rule that is in force in the replicated log.
     ///
-    /// A truncated configuration file lacks `archive_bytes` too, so the absence of that key is not
-    /// enough. The rule must also contain every limit that was written out for `current`, and no
-    /// default may lower one of the others. A rule that inherits its archive from a shorter prefix
-    /// never had `archive_bytes`, so it must contain all limits.
+    /// A truncated file lacks `archive_bytes` too, so the absence of that key is not enough. This
+    /// rule must also set every retention limit that `current` set itself. A limit that `current`
+    /// took from the top-level settings may be omitted, unless a built-in default would then lower
+    /// it.
+    ///
+    /// If `current` inherited its archive from a rule with a shorter prefix, the file never had
+    /// `archive_bytes` here, so this rule must set all limits.
     fn ends_archive(self, current: &Rule) -> bool {
         let may_omit = |limit: Limit| {
             let is_kept = limit.of(self.rule) >= limit.of(current);

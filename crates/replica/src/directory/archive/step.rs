@@ -1,8 +1,8 @@
 //! The *steps* (log entries) that change the archive, and the code that applies them.
 //!
-//! Each step names the state that it was planned for, and changes nothing in any other, so a late
-//! or duplicate step is harmless. Only the discarding and the recovery of a room's state take a
-//! revision.
+//! Each step carries the conditions under which it was planned, and changes nothing if they no
+//! longer hold, so a late or duplicate step is harmless. Steps do not advance the cluster's
+//! revision, except those that discard a room's lost state or replace it by a rebuilt one.
 //!
 //! The order of variants and fields is part of the stored format.
 
@@ -64,22 +64,24 @@ pub(crate) enum Op {
     },
     /// Gives up the data of a lost object, by removing the room's reference to it.
     Discard(Key, ObjectId),
-    /// In log format 6, records a canary before it is stored. That is an empty object which shows
-    /// who uses the folder. `deletes` is whether the sweep that stores it may delete objects.
+    /// In log format 6, records a canary before it is stored. A canary is an empty object that
+    /// shows which cluster uses the storage folder. Each sweep for unreferenced objects stores one,
+    /// and `deletes` is whether that sweep may delete objects.
     #[serde(rename = "Claim")]
     Canary {
         id: ObjectId,
         deletes: bool,
     },
-    /// Confirms that a copy of the cluster has written this object to the cluster's folder. The log
-    /// must decide that, because a replaced archiver would mistake its successor's objects for a
-    /// copy's.
+    /// Confirms that a copy of the cluster has written this object to the cluster's storage folder.
+    ///
+    /// The check runs when this log entry is applied, and not in the archiver. The archiver of a
+    /// former leader has outdated state, and would mistake its successor's objects for a copy's.
     Foreign(ObjectId),
     /// Stops using the current folder, because this object in it was written by a copy of the
     /// cluster.
     Leave(ObjectId),
     /// Pauses the writes to a room's state or messages until their upload is recorded in the log,
-    /// so that no write can outdate the upload (A10).
+    /// so that no write can outdate the upload (rule A10 of docs/internals/archive.md).
     Hold(#[serde(with = "OnlySince::<7>")] RoomKey, Kind),
     /// Makes a room refer to a rebuilt object instead of a lost one.
     Adopt(#[serde(with = "OnlySince::<7>")] Box<Adoption>),
@@ -372,7 +374,8 @@ impl Database {
         let changed = self.messages().last_state_change(room.history());
         require(self.state().holds_exactly(&name, span) && stub.loaded.is_none())?;
         require(changed == span.last || planted(Fault::StaleCopyArchived))?;
-        // Since the upload, a key may have been marked as written by the outbox. Marking takes no
+        // Since the upload, a key may have been marked as written by the outbox (the relay of
+        // writes from an application's PostgreSQL database). Marking does not change the room's
         // revision, so only the number of marked keys shows that the uploaded object is outdated.
         require(self.state().count_marks(&name) == stub.marks)?;
         self.set_stub(&Key::new(room.clone(), Kind::State), 0, stub.clone());

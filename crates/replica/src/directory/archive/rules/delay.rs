@@ -1,5 +1,6 @@
-//! The waiting time of *reductions*: lower retention limits of archived rooms, which are announced
-//! before they apply. `derive` decides what is lowered, and `rule_sync` measures the time.
+//! The waiting time of *reductions*: lower retention limits of archived rooms, which are recorded
+//! in the replicated log some time before they apply. The module `derive` decides what is lowered,
+//! and the module `rule_sync` measures the time.
 //!
 //! The order of variants and fields is part of the stored format.
 
@@ -31,7 +32,7 @@ pub struct Reduction {
 /// A setting for which a lower value is announced first, and applies only after a delay.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Target {
-    /// A setting of the logged rule with this prefix.
+    /// A setting of the room rule that the replicated log has for this prefix.
     Rule(String, Setting),
     /// The setting `retention_delay_s`. Shortening the delay has to wait like any other reduction.
     Delay,
@@ -99,9 +100,9 @@ impl Timer<'_> {
             let announced = self.database.announced(current, setting);
             let mut reduction = self.advance(announced, target, setting.of(agreed));
             if setting == Setting::Archive {
-                // A lower limit is delayed only while its rule has an archive, so turning the
-                // archive off first would cut that delay short. The archive therefore waits at
-                // least as long as the rule's other reductions.
+                // A lower retention limit waits out its delay only while its room rule has an
+                // archive, so turning the archive off first would apply that limit early. Turning
+                // it off therefore waits until the rule's other lowered settings are due too.
                 reduction.waited_ms = reductions
                     .iter()
                     .map(|limit| limit.waited_ms)
@@ -233,7 +234,7 @@ impl Database {
     }
 }
 
-/// The shortest interval at which a leader logs how long the announced reductions have waited. It
-/// is below the interval between the leader's checks, so with a short delay every check logs its
-/// time.
+/// The shortest interval at which a leader writes to the replicated log how long the pending lower
+/// limits have waited. The leader checks the room rules less often than this, so if
+/// `retention_delay_s` is short, every check records the waiting time.
 const MIN_STEP_MS: u64 = 500;

@@ -83,7 +83,8 @@ impl Database {
         others.filter(|_| !planted(Fault::LeaderLowersAlone)).chain([Some(own)]).collect()
     }
 
-    /// Whether the messages under a logged rule fit into three quarters of `budget`.
+    /// Whether the messages of all rooms under `rule`, both in memory and archived, would fit into
+    /// three quarters of a memory budget of `budget` bytes. `rule` must be in force in the log.
     fn messages_fit(&self, rule: &Rule, budget: usize) -> bool {
         let messages = self.messages();
         // The size of one rule's archived messages is not tracked, so take the smaller of two upper
@@ -216,7 +217,8 @@ impl Inputs<'_> {
 struct Rooms<'a> {
     database: &'a Database,
     prefix: &'a str,
-    /// The logged rule, which may have a shorter prefix.
+    /// The rule that currently applies to these rooms according to the replicated log. Its prefix
+    /// may be shorter than `prefix`.
     current: &'a Rule,
     /// The rule in the leader's configuration that has exactly these rooms' prefix, if there is
     /// one.
@@ -280,9 +282,9 @@ impl Rooms<'_> {
             if !budget.is_some_and(fits) {
                 self.keep_archive(&mut rule);
                 // The archive can be turned off only once its messages fit into memory, and no
-                // limit is lowered until then. A rule without an archive must have a small limit
-                // per room, and applying that limit now would make the messages fit by deleting
-                // them.
+                // retention limit is lowered until then. The reason is that a configured rule
+                // without an archive must have a small size limit per room. Applying that limit now
+                // would make the messages fit by deleting them.
                 let requested = if rule.inherits_archive { budget } else { self.evicting_budget() };
                 may_lower = requested.is_none();
             } else if self.database.archive_used(self.current) == 0 {
@@ -333,9 +335,10 @@ impl Rooms<'_> {
         rule.prefix = Some(self.prefix.to_owned());
         rule.inherits_archive = self.inherits_archive();
         if !self.current.is_archived() && !rule.is_archived() && self.evicting_budget().is_none() {
-            // The archive has been turned off, but its objects are still being loaded. The budget
-            // must not shrink meanwhile, because a room's first eviction also removes all its
-            // archived messages.
+            // The archive has been turned off, but its objects are still being loaded into memory.
+            // The memory budget `message_bytes` must not shrink meanwhile. That could evict
+            // messages from memory, and a room's first eviction also removes all its archived
+            // messages.
             rule.message_bytes = rule.message_bytes.max(self.current.message_bytes);
         }
         rule
@@ -346,9 +349,9 @@ impl Rooms<'_> {
     fn set_limits(&self, rule: &mut Rule, value_of: impl Fn(Limit) -> u64) {
         rule.inherits_archive &= rule.is_archived();
         // If the leader's rule lacks `archive_bytes`, its configuration file may be truncated. A
-        // limit that the log records as written out in the rule must then not become inherited.
-        // Turning the archive off requires a file that still has those limits, so forgetting them
-        // would let the truncated file turn it off.
+        // limit that the rule in the log sets itself must then not be recorded as inherited from
+        // the top-level settings. A file may turn the archive off only if its rule still sets every
+        // limit that is not inherited, so that change would let the truncated file turn it off.
         let may_be_cut = rule.is_archived()
             && !rule.inherits_archive
             && !self.own.is_some_and(Rule::is_archived);
@@ -370,9 +373,9 @@ impl Rooms<'_> {
         let highest = stated.map(|value| value.unwrap_or(current)).max().unwrap_or(current);
         let enclosing = self.enclosing.filter(|rule| rule.is_archived());
         let leader = self.own.or(enclosing).map_or(0, |rule| limit.of(rule));
-        // If neither the leader nor the log has a rule with this prefix, the other servers' rules
-        // cannot raise a limit. Otherwise a mistyped prefix would leave a rule in the log, even
-        // after the typo was fixed.
+        // If neither the leader's configuration nor the replicated log has a rule with this prefix,
+        // the other servers' rules cannot raise a limit. Otherwise a prefix that is mistyped on one
+        // server would add a rule to the log, which would stay even after the typo was fixed.
         let may_rise = self.own.is_some() || self.has_prefix(self.current);
         leader.max(if may_rise { highest } else { highest.min(current) })
     }
@@ -387,8 +390,9 @@ impl Rooms<'_> {
         if value != limit.of(self.current) {
             return self.own.is_some();
         }
-        // If no server's file has this limit any more, even at the top level, the logged value
-        // stops counting as inherited and becomes the rule's own.
+        // If no server's configuration file has this limit any more, even at the top level, the
+        // value in the replicated log stops counting as inherited from the top-level settings. It
+        // then counts as set by the room rule itself.
         let omits = |statement: Statement<'_>| statement.stated(limit, self.current).is_none();
         let is_orphaned = self.statements.iter().all(|statement| statement.is_some_and(omits));
         self.current.inherited.contains(&limit) && !is_orphaned

@@ -8,7 +8,8 @@ use rollcall_shared::id::NodeId;
 use super::{ConfiguredRules, Reporter, ServerId, Setting, Statement};
 use crate::directory::{Database, Rule, Rules};
 
-/// A logged rule that retains more than some server's configuration.
+/// A room rule in the replicated log that keeps higher retention limits, or an archive, although
+/// some server's configuration asks for less.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HeldRule {
     /// The rule's prefix.
@@ -109,9 +110,9 @@ impl Database {
         } else {
             HoldCause::Omitted
         };
-        // If no server has the rule any more, a lower limit is announced for it only if its rooms
-        // are empty. The whole rule is then about to be dropped, so do not report it as held (kept
-        // against the configuration).
+        // If no server's configuration has the rule any more, a lower limit can be pending for it
+        // only if its rooms are empty. The whole rule is then about to be dropped from the
+        // replicated log, so do not report that it is being kept against the configuration.
         let is_leaving = cause == HoldCause::Removed
             && self.reductions().iter().any(|reduction| reduction.prefix() == Some(prefix));
         (!values.is_empty() && !is_leaving).then(|| HeldRule {
@@ -122,8 +123,10 @@ impl Database {
         })
     }
 
-    /// The settings of archived rooms that `new` would lower. This decides whether
-    /// [`RuleStep::Rules`] applies, so changing it requires a new log format.
+    /// The settings of archived rooms that the room rules `new` would lower.
+    ///
+    /// Every server uses the result to decide whether a [`RuleStep::Rules`] log entry takes effect,
+    /// so changing this function's behavior requires a new log format.
     pub(crate) fn lowered_by(&self, new: &Rules) -> Vec<Lowered> {
         let rules = self.rules().iter().chain(new.iter());
         let prefixes: BTreeSet<_> = rules.filter_map(|rule| rule.prefix.as_deref()).collect();

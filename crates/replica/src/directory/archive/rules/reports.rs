@@ -106,8 +106,9 @@ impl From<ServerId> for Reporter {
 }
 
 impl RuleStep {
-    /// Updates a step that a coordinator has prepared, in case gateways have joined or departed
-    /// since. Rules that were computed for other servers than `current` are marked as outdated.
+    /// Updates a log entry that a coordinator has prepared, in case gateways have joined or
+    /// departed since. `current` lists the present servers. If the entry has room rules that were
+    /// computed for a different list, they are marked as outdated.
     pub(crate) fn correct(&mut self, current: Vec<ServerId>) {
         match self {
             Self::Servers { servers, .. } => *servers = current,
@@ -191,8 +192,9 @@ impl Database {
         is_needed.then(|| RuleStep::Servers { servers: servers.to_vec(), stamp_ms, expiry_ms })
     }
 
-    /// The prefixes of the logged rules, of every report and of `more`. Rooms with the same longest
-    /// match among these have the same rule in every configuration.
+    /// The prefixes of all room rules in the replicated log, in the servers' reported
+    /// configurations and in `more`. If two rooms have the same longest match among these prefixes,
+    /// no configuration gives them different rules.
     pub(super) fn prefixes<'a>(&'a self, more: &'a Rules) -> BTreeSet<&'a str> {
         let reported = self.reports.by_server.values().flatten().map(|report| &report.rules);
         let rules = reported.chain([self.rules(), more]).flat_map(Rules::iter);
@@ -245,10 +247,11 @@ impl Directory {
                 if is_current {
                     database.change_reports().reductions = derived.reductions;
                 } else if sets_rules || !database.reductions().iter().all(is_kept) {
-                    // These rules were computed from outdated configurations. They may cancel an
-                    // announced reduction, but must not bring a canceled one back. `change_reports`
-                    // increases the version, so it is called only if something changes. Otherwise
-                    // each step in flight would outdate the next one, forever.
+                    // The leader computed these rules from outdated configurations. They may cancel
+                    // a pending reduction (a lower limit that waits for its delay), but must not
+                    // bring a canceled one back. `change_reports` increases the version by which
+                    // rules count as outdated, so it is called only if something changes. Otherwise
+                    // each such log entry in flight would outdate the next one, forever.
                     database.change_reports().reductions.retain(is_kept);
                 }
                 if sets_rules {
