@@ -8,8 +8,8 @@ use crate::check;
 use crate::project::{File, project_files, root};
 
 // Limits on whitespace-separated words in hand-written pages.
-const BOOKS_WORDS: usize = 135_800;
-const MANUAL_WORDS: usize = 78_000;
+const BOOKS_WORDS: usize = 123_400;
+const MANUAL_WORDS: usize = 64_700;
 const README_WORDS: usize = 780;
 
 /// The tables of contents and the generated pages.
