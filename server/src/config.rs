@@ -233,7 +233,7 @@ impl Config {
     /// Whether a local process may connect as a peer without the cluster secret.
     ///
     /// That requires that no secret is configured, and that this server is reachable only through
-    /// loopback. If this server authenticates clients, its `members` must also list other servers.
+    /// loopback. If this server authenticates clients, `members` must also not be empty.
     pub(crate) fn trusts_this_machine(&self) -> bool {
         let expects = !self.requires_token() || !self.members.is_empty();
         let is_private = self.is_loopback_only() && !self.is_behind_proxy();

@@ -194,7 +194,8 @@ impl Memory {
         self.pressure().headroom()
     }
 
-    /// Whether this many more bytes would keep the memory use below 88% of the limit.
+    /// Whether this many more bytes would keep the memory use below 88% of the limit, and the
+    /// resident size below its own maximum.
     ///
     /// A server refuses new data at 80%. The memory between the two levels is the *reserve* for
     /// work that must continue, such as loading an archived room. Such work calls this first.

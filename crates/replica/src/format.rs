@@ -58,9 +58,10 @@ impl Format {
         self.within(|| postcard::take_from_bytes(bytes))
     }
 
-    /// The format in which new files are written while the replicated log is in this format. That
-    /// is the same format, except that 3 replaces 2: existing files of format 2 have two different
-    /// layouts, so format 2 is read but never written.
+    /// The format in which new files are written while the replicated log is in this format.
+    ///
+    /// That is the same format, except that 3 replaces 2: existing files of format 2 have two
+    /// different layouts, so format 2 is read but never written.
     #[must_use]
     pub const fn for_files(self) -> Self {
         if self.0 == 2 { Self(3) } else { self }

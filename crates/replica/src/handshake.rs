@@ -168,8 +168,10 @@ impl LinkPolicy {
     }
 
     /// Whether a new connection to `peer`, opened by `dialer`, replaces the one that
-    /// `earlier_dialer` opened. If two servers dial each other at once, both keep the connection
-    /// that the server with the higher id opened, whichever connection arrives first.
+    /// `earlier_dialer` opened.
+    ///
+    /// If two servers dial each other at once, both keep the connection that the server with the
+    /// higher id opened, whichever connection arrives first.
     #[must_use]
     pub fn replaces(
         &self,

@@ -54,8 +54,10 @@ pub struct Config {
     /// The conditions that trigger a snapshot besides the entry count `snapshot_every`.
     pub compaction: Compaction,
     /// The most committed entries that are applied in one *round*, that is, before other input is
-    /// handled. If 1/16 of the unapplied committed entries is more, that is the limit instead. A
-    /// round also ends after a fixed number of changes or bytes.
+    /// handled.
+    ///
+    /// If 1/16 of the unapplied committed entries is more, that is the limit instead. A round also
+    /// ends after a fixed number of changes or bytes.
     pub apply_at_once: u64,
     /// The message retention limits, which apply to the cluster while this server leads.
     pub messages: MessageBounds,

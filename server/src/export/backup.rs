@@ -14,8 +14,10 @@ use super::encoder::Encoder;
 use super::record::Line;
 
 /// Converts a backup to export lines, including progress lines, and passes them to `write` in
-/// chunks. The last line, with the totals, is written only after the whole backup has been
-/// verified. `name` identifies the backup in error messages.
+/// chunks.
+///
+/// The last line, with the totals, is written only after the whole backup has been verified. `name`
+/// identifies the backup in error messages.
 ///
 /// # Errors
 /// The backup is unreadable, is damaged or lacks a selected object, or `write` has failed.

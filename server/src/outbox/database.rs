@@ -363,8 +363,9 @@ const VERSION: u32 = 2;
 /// sleeps add 5 ms to the median time from an application's SQL call to its delivery.
 const POLL_PAUSES: u32 = 200;
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// The timeout of the requests that follow a restore of the database. It is long, because they may
-/// have to move a whole backlog of messages to the table `refused`.
+/// The timeout of the requests that follow a restore of the database or the cluster, or a
+/// hand-over. It is long, because they may have to move a whole backlog of messages to the table
+/// `refused`.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Overrides the defaults of the database and the role, for one transaction:

@@ -165,10 +165,10 @@ impl<'a, H: Host> Relay<'a, H> {
     /// Takes over delivery from any earlier relay, whose requests the database and the cluster then
     /// reject, and finds where delivery continues.
     ///
-    /// If the database was restored to an earlier time, this deletes from the cluster the keys and
-    /// messages that the database no longer has (a *sweep*), or fails if an operator must confirm
-    /// that first. If the cluster or the database has lost data, this makes the database send every
-    /// key again (a *refill*).
+    /// If the database has lost transactions, for example in a restore, this deletes from the
+    /// cluster the keys and messages that the database no longer has (a *sweep*), or fails if an
+    /// operator must confirm that first. If the cluster or the database has lost data, this makes
+    /// the database send every key again (a *refill*).
     async fn open(&mut self) -> Result<(), String> {
         let cluster = self.host.cluster_id();
         if cluster.is_empty() {

@@ -1,6 +1,6 @@
 //! Decides whether a starting relay delivers at once, waits for an operator, or first *sweeps*. A
 //! sweep deletes from the cluster the keys and messages that the outbox's database no longer has,
-//! because it was restored from a backup. This module does no I/O.
+//! for example because it was restored from a backup. This module does no I/O.
 //!
 //! For example, the cluster has applied a batch that was taken at 12:05, and the database's last
 //! batch is from 12:00. If the database has the address that the cluster has stored, it was

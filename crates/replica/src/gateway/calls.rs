@@ -21,8 +21,10 @@ impl Gateway {
     }
 
     /// The next result of a call (a write without a session). Drain these results after
-    /// [`Self::poll_output`]. Every call gets one within 3 seconds or, if the log store is slow but
-    /// makes progress, within `Config::cutoff` (G6).
+    /// [`Self::poll_output`].
+    ///
+    /// Every call gets one within 3 seconds or, if the log store is slow but makes progress, within
+    /// `Config::cutoff` (G6).
     pub fn poll_called(&mut self) -> Option<(CallId, Result<Called, Refused>)> {
         let answer = self.caller.poll_answer()?;
         if matches!(answer.1, Err(Refused::NoQuorum | Refused::OutcomeUnknown)) {

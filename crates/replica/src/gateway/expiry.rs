@@ -150,8 +150,9 @@ impl Expiry {
         };
 
         // Before the lease of its crashed gateway ended, the client may have reconnected to another
-        // gateway and lost that connection too. Its timer then gets the cause `Resumed`, which
-        // omits the extra wait for clients that have not noticed the crash yet.
+        // gateway and lost that connection too. The session then counts as having reconnected once
+        // (`Cause::Resumed`), so its timer omits the extra wait for clients that have not noticed
+        // the crash yet.
         let has_left = |gateway: &Position| self.returned_at(*gateway, client).is_some();
         let has_resumed = !gateways.is_empty() && gateways.iter().all(has_left);
         let cause = if has_resumed { Cause::Resumed(incident) } else { Cause::Incident(incident) };

@@ -61,8 +61,8 @@ RETURNS bigint LANGUAGE sql STABLE AS $$
 $$;
 
 -- Records an operator's confirmation that the relay may delete from the cluster the keys and messages that this
--- database no longer has (a sweep). `cut_off_us` is the time of the database's last batch, as it was when the operator
--- was shown what would be deleted. The call fails if that time has changed since.
+-- database no longer has (a sweep). `cut_off_us` is the result of the function `cut_off` when the operator was shown
+-- what would be deleted. The call fails if that result has changed since.
 CREATE OR REPLACE FUNCTION rollcall_outbox.confirm(own_cluster text, newest_us bigint, cut_off_us bigint)
 RETURNS void LANGUAGE plpgsql AS $$
 BEGIN

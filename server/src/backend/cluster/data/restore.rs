@@ -31,8 +31,10 @@ pub struct RestoredArchive {
     /// The number of objects.
     pub objects: usize,
     /// The new folder (a subdirectory or key prefix of the archive) into which the archived rooms'
-    /// objects were copied. `None` if the backup file does not contain the objects, which then stay
-    /// where the old cluster stored them.
+    /// objects were copied.
+    ///
+    /// `None` if the backup file does not contain the objects, which then stay where the old
+    /// cluster stored them.
     pub folder: Option<String>,
 }
 

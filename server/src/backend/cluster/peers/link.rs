@@ -280,9 +280,9 @@ async fn write(
                 Ok(frame) => frame,
                 Err(end) => {
                     // Send the collected messages now, because the process may exit before the
-                    // close frame is sent. They may include this stopping server's vote for the
-                    // next leader. Without that vote, the next leader would have to wait before it
-                    // serves requests (rule R24 in `docs/internals/replication.md`).
+                    // close frame is sent. They may include this stopping server's vote (`Promise`)
+                    // for the next leader. Without that vote, the next leader would have to wait
+                    // before it serves requests (rule R24 in `docs/internals/replication.md`).
                     for message in messages {
                         sink.feed(message).await.map_err(|error| end_of(&error))?;
                     }
