@@ -14,8 +14,8 @@ import { WASM_BASE64 } from "./rollcall_wasm.js";
 
 export * from "./client.js";
 
-// This file is the WebAssembly module translated to JavaScript. The import is dynamic, so that a browser with
-// WebAssembly does not download it.
+// `rollcall_translated.js` is the WebAssembly module translated to JavaScript. The import is dynamic, so that a browser
+// with WebAssembly does not download it.
 // @ts-expect-error: the build generates this file.
 const importTranslation = importer("rollcall_translated.js", () => import("./rollcall_translated.js"));
 

@@ -143,7 +143,9 @@ impl Server {
 
     /// The problems that a configuration check reports in addition to those from `faults`: a
     /// certificate outside its validity period, which does not prevent a start, and an unusable
-    /// data directory. Modifies nothing.
+    /// data directory.
+    ///
+    /// Modifies nothing.
     #[must_use]
     pub fn doubts(config: &Config) -> Vec<StartError> {
         let outdated = Access::load(config).ok().and_then(|access| access.validity_error);

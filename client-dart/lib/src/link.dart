@@ -116,9 +116,9 @@ final class Link implements ConnectionListener {
     _renewals.add(done);
     _greet(connection, token, (payload, error) {
       if (error == null) _handleRenewal(connection, payload, token);
-      // `no_quorum` means that the gateway has lost its log store, not that the new token is
-      // invalid. Keep the new token for the next connection, because the previous token may expire
-      // before the log store is back.
+      // `no_quorum` means an outage, as when a gateway has lost its log store, and not that the new
+      // token is invalid. Keep the new token for the next connection, because the previous token
+      // may expire before the outage ends.
       if (error?.code == ErrorCode.noQuorum) _token = token;
       if (_renewals.remove(done)) error == null ? done.complete() : done.completeError(error);
       // The token has another subject, so the client must not go on as the previous user.

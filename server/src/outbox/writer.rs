@@ -1,6 +1,8 @@
 //! Applies the outbox's commits. Each also updates the *cursor*, the state entry that records how
-//! many calls have been applied. A commit is conditional on the cursor's revision, so a relay (the
-//! task that delivers the calls) can change nothing once another relay has replaced it.
+//! many calls have been applied.
+//!
+//! A commit is conditional on the cursor's revision, so a relay (the task that delivers the calls)
+//! can change nothing once another relay has replaced it.
 
 use std::ops::Range;
 use std::sync::Arc;

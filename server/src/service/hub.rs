@@ -110,8 +110,9 @@ impl SubscribeRequest {
         state.waiting_names += size_of_filter(&self.subscribe.filter);
     }
 
-    /// Removes this request from its connection's counts of waiting requests and usernames. While
-    /// those counts are high, the socket is not read, and a graceful close waits for the requests.
+    /// Removes this request from its connection's counts of waiting requests and usernames. The
+    /// socket is not read while either count is at its limit, and a graceful close is delayed while
+    /// any request waits.
     fn stop_waiting(&self) {
         let mut state = self.link.state();
         state.waiting -= 1;

@@ -525,9 +525,10 @@ impl Path {
 
 /// How long the client waits before it acts on either of two signs of a failed connection.
 ///
-/// If a `Ping` stays unanswered for this long, the client looks for other connections. It does so
-/// sooner if a request is waiting. The same time applies to a connection that returns no response
-/// after another connection has answered one of its requests first.
+/// If a `Ping` stays unanswered for this long, the client looks for other connections. A waiting
+/// request can shorten that wait, and a slow network can lengthen it. The same time applies to a
+/// connection that returns no response after another connection has answered one of its requests
+/// first.
 const SUSPICION_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long after `no_quorum` a server is used only if no healthier one is available.
 const NO_QUORUM_PENALTY: Duration = Duration::from_secs(5);

@@ -198,8 +198,8 @@ impl Session {
     }
 
     /// Records a final response on `link`. If the request was first sent on another connection,
-    /// that other connection is marked as *overtaken*. A connection that is overtaken twice in a
-    /// row counts as failed.
+    /// that other connection is marked as *overtaken*. That can make it fail, as described at
+    /// [`Path::handle_overtaken`].
     pub(super) fn note_served(&mut self, link: LinkId, id: RequestId) {
         self.path_mut(link).into_iter().for_each(|path| path.set_refused(None));
         let first = self.in_flight.get(id).and_then(|pending| pending.awaited_on.first().copied());

@@ -345,9 +345,9 @@ impl Servers {
 
         if let Some(server) = self.server_of(link) {
             if server.away_until > at {
-                // The server closed the connection with `GoingAway` and asked for a pause. That is
-                // no failure, which would make the client try spare URLs that may lead to that
-                // server.
+                // The server closed the connection with `GoingAway` and asked for a pause. Do not
+                // count that as a failure, or the client would try spare URLs that may lead to the
+                // same server.
                 server.has_failed = false;
             }
             server.link = None;

@@ -212,7 +212,7 @@ pub fn normalize(mut request: Request) -> Result<Request, Error> {
 ///
 /// In other fields, `null` is the same as omitting the field. Omitting these two widens the request
 /// to the whole room or to all of the user's sessions. A sender whose lookup of a recipient
-/// returned `null` would then send a private message to everyone.
+/// returned `null` would then send a private message to the whole room.
 pub(super) fn refuse_widening_null(kind: RequestKind, payload: &Object<'_>) -> Result<(), Fault> {
     let (field, problem) = match kind {
         RequestKind::SendMessage => ("to", "is null; omit it to send to all subscribers"),
