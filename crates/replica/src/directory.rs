@@ -398,8 +398,9 @@ impl Directory {
         self.sessions.get(client).map(|session| session.results.next_id())
     }
 
-    /// The number of the oldest earlier session of `client` whose write results are still kept. A
-    /// client's new session takes over the results of its earlier ones, so that it can answer
+    /// The number of the oldest earlier session of `client` whose write results are still kept.
+    ///
+    /// A client's new session takes over the results of its earlier ones, so that it can answer
     /// retries of their writes (rule R35 of docs/internals/replication.md).
     #[must_use]
     pub fn results_since(&self, client: &ClientId) -> Option<SessionNumber> {

@@ -1,9 +1,9 @@
 //! Membership changes (rules R40–R43 of docs/internals/replication.md): the leader's checks, and
 //! how a server switches to the next member list.
 //!
-//! The old and the new members never commit entries at the same time. The log entry that contains
-//! the new list is the last one under the old list. From the new list's first epoch on, only its
-//! members count toward a quorum.
+//! The old and the new member list are never both in force, so their quorums cannot decide
+//! concurrently. The log entry that contains the new list is the last one under the old list. From
+//! the new list's first epoch on, only its members count toward a quorum.
 
 use std::fmt;
 

@@ -453,9 +453,10 @@ impl Database {
         self.note_moved_state(room, before, Some(StatePlace::Archive));
     }
 
-    /// Records that a room's state is now in `place` (memory or the archive), and updates how much
-    /// of `archive_bytes` the room uses. `archived` is the size of the room's archived state before
-    /// the move.
+    /// Records that a room's state is now in `place` (memory or the archive, or `None` if it was
+    /// removed), and updates how much of `archive_bytes` the room uses.
+    ///
+    /// `archived` is the size of the room's archived state before the move.
     fn note_moved_state(&mut self, room: &RoomKey, archived: usize, place: Option<StatePlace>) {
         self.change_messages(|messages| messages.mark_state(room.history(), place));
         self.resize_archived_state(room, archived);
@@ -464,8 +465,9 @@ impl Database {
 
 impl Directory {
     /// Changes every reference to an archived object so that it points into the storage folder
-    /// `folder`, and keeps the rest of the object's name. A restore puts a backup's objects there,
-    /// for the restored cluster to use.
+    /// `folder`, and keeps the rest of the object's name.
+    ///
+    /// A restore puts a backup's objects there, for the restored cluster to use.
     #[must_use]
     pub fn into_folder(mut self, folder: Folder) -> Self {
         for archived in self.database.clone().archived() {

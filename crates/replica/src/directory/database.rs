@@ -20,8 +20,10 @@ use crate::Format;
 use crate::command::Principal;
 
 /// The online users, messages, room state, records of archived objects, rules, revocations and
-/// webhooks as of one revision. A server hands clones of it to the tasks that answer reads. Only
-/// [`Directory`](super::Directory) changes it.
+/// webhooks as of one revision.
+///
+/// A server hands clones of it to the tasks that answer reads. Only [`Directory`](super::Directory)
+/// changes it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Database {
     pub(super) by_name: OrdMap<Username, User>,

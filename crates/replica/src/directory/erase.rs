@@ -146,9 +146,9 @@ impl Directory {
                 self.announce_deletion(target.clone(), envelope, Device::default(), effects);
             }
         }
-        // A deletion event must name a room, and a username without a slash has none. The deletion
-        // of such users' messages is therefore reported to subscribers as one gap, instead of one
-        // event per message.
+        // A deletion event must name a room, but some usernames, such as those without a slash,
+        // have no valid room name. The deletion of their messages is therefore reported to
+        // subscribers as one gap, instead of one event per message.
         if count > 0 && target.is_none() {
             self.announce_erasure(history, effects);
         }

@@ -124,8 +124,10 @@ impl Database {
     }
 
     /// The extra memory needed to restore this state from a backup, which loads it through log
-    /// entries (R26). Those entries share messages' and values' data with the state, but need a
-    /// structure of their own for each item.
+    /// entries (R26).
+    ///
+    /// Those entries share messages' and values' data with the state, but need a structure of their
+    /// own for each item.
     #[must_use]
     pub fn restore_overhead_bytes(&self) -> usize {
         let queued: usize = self.webhooks.iter().map(Backlog::len).sum();

@@ -19,9 +19,9 @@ use crate::scan::Filter;
 /// What the cluster knows of the outbox's database. The field order is part of the stored format.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct OutboxRecord {
-    /// The hosts and name of the PostgreSQL database from which the cluster relays writes. A
-    /// database is recorded here if it contains every batch of writes that the cluster has applied,
-    /// or if an operator chose it.
+    /// The hosts and name of the PostgreSQL database from which the cluster relays writes. It is
+    /// the last database that contained every batch of writes that the cluster had applied, or that
+    /// an operator chose.
     pub address: Option<Arc<str>>,
     /// The time of the latest batch of writes that the cluster has seen from the database, in Unix
     /// microseconds. A database whose latest batch is earlier has lost writes that the cluster has

@@ -80,8 +80,9 @@ impl Revocations {
     }
 
     /// Checks a token with the `iat` claim `issued_at` against the revocation of all subjects'
-    /// tokens that restoring a backup can set. If that refuses the token, returns the earliest
-    /// `iat` that is accepted, in Unix seconds.
+    /// tokens that restoring a backup can set.
+    ///
+    /// If that refuses the token, returns the earliest `iat` that is accepted, in Unix seconds.
     #[must_use]
     pub fn refusing_cutoff(&self, issued_at: Option<u64>, now_ms: u64) -> Option<u64> {
         let Cutoff { issued_before, until_ms } = self.cutoff?;

@@ -39,8 +39,9 @@ pub enum Limit {
     MessageAge,
     /// `room_message_bytes`
     RoomMessageBytes,
-    /// `state_age_s`. A room rule that omits this key counts as asking for no limit. An omitted
-    /// `message_age_s` or `room_message_bytes` is instead taken from the top-level settings.
+    /// `state_age_s`. A room rule that omits this key counts as asking for no limit. Omitting
+    /// `message_age_s` or `room_message_bytes` does not count as asking for a value, unless the
+    /// rule in the log also took that limit from the top-level settings and the file sets it there.
     StateAge,
 }
 

@@ -80,8 +80,8 @@ pub enum Obstacle {
 pub struct Footprint<'a> {
     commit: Option<&'a Commit>,
     published: &'a [Publication],
-    /// The message that the write sends as a room member. Messages that it publishes without acting
-    /// as a member are in `published` instead.
+    /// The message of an `Operation::Send`, which a room member sends. The messages of a publish or
+    /// a commit are in `published` instead.
     sent: Option<Sent<'a>>,
     changed: Option<Changed<'a>>,
 }

@@ -79,8 +79,8 @@ pub enum OutboxStep {
         /// The time of the latest batch that the cluster had seen from PostgreSQL
         /// (`OutboxRecord::newest_us`) when these keys were chosen for deletion.
         ///
-        /// If that time has changed since, the outbox has relayed further writes, which may have
-        /// set the keys again. Nothing is then deleted, and the result is `NotFound`.
+        /// If that time has changed since, another run of the outbox's relay task may have set the
+        /// keys again. Nothing is then deleted, and the result is `NotFound`.
         newest_us: u64,
     },
     /// Stops servers from replaying past state changes to subscribers, after the outbox's

@@ -27,8 +27,8 @@ impl StoredMessage {
         self.rare.as_ref()?.except.as_ref()
     }
 
-    /// For an imported message, the time of its import in Unix milliseconds, if that is later than
-    /// its original send time `sent_at_ms`.
+    /// The time of the import in Unix milliseconds, if the message was imported with its original
+    /// send time as `sent_at_ms`.
     #[must_use]
     pub fn imported_at_ms(&self) -> Option<u64> {
         self.rare.as_ref()?.imported_at_ms

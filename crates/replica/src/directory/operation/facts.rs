@@ -84,10 +84,10 @@ impl<'a> Operation<'a> {
             | Self::DeleteForUser
             | Self::SkipWebhook => Format(5),
             Self::React { .. } => Format(7),
-            // A hash for recognizing retries is computed in a write's oldest format, but only for
-            // the writes of sessions. These operations never come from a session, so the format
-            // returned for them may change. They are only submitted once the log's format is recent
-            // enough to serve requests.
+            // The stored hash that recognizes a retry depends on a write's oldest format, but only
+            // the writes of sessions have that hash. These operations never come from a session, so
+            // the format returned for them may change. They are only submitted once the log's
+            // format is recent enough to serve requests.
             Self::Archive(_) | Self::Erase | Self::Import => Format::OLDEST_SERVED,
         }
     }

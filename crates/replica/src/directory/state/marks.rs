@@ -1,6 +1,7 @@
-//! Flags (marks) the state keys that the outbox has set when relaying writes from PostgreSQL. If
-//! that database is restored to an earlier state, the marks show which keys may have to be deleted
-//! from the cluster.
+//! Flags (marks) the state keys that the outbox has set when relaying writes from PostgreSQL.
+//!
+//! If that database is restored to an earlier state, the marks show which keys may have to be
+//! deleted from the cluster.
 
 use std::sync::Arc;
 

@@ -1,6 +1,7 @@
 //! The waiting time of *reductions*: lower retention limits of archived rooms, which are recorded
-//! in the replicated log some time before they apply. The module `derive` decides what is lowered,
-//! and the module `rule_sync` measures the time.
+//! in the replicated log some time before they apply.
+//!
+//! The module `derive` decides what is lowered, and the module `rule_sync` measures the time.
 //!
 //! The order of variants and fields is part of the stored format.
 
