@@ -123,9 +123,10 @@ impl Store {
     /// Reads a whole object.
     ///
     /// Some storage answers 403 instead of 404 for a missing object. If the name has at most one
-    /// slash, as those of the archiver's test objects do, a listing then decides whether the object
-    /// exists. The names of room data have more slashes. Such an object is never reported as
-    /// missing after a 403, because the cluster would then record the data as lost.
+    /// slash, as those of the archiver's test objects do, this method then lists the bucket to find
+    /// out whether the object exists. Objects with room data have more slashes in their names. For
+    /// those, a 403 is never reported as `Error::Missing`, because the cluster would then record
+    /// the data as lost.
     ///
     /// # Errors
     /// [`Error::Missing`] or [`Error::Unreachable`].

@@ -122,7 +122,8 @@ fn take_credentials<'a>(
     Ok(&text[at + 1..])
 }
 
-/// Records a list of `HOST[:PORT]` and returns it with default ports added.
+/// Parses a URL's comma-separated `list` of `HOST[:PORT]`, and records it in the connection
+/// `parameters`. Returns the list's items, with the default port added where it is missing.
 fn take_hosts(
     list: &str,
     is_etcd: bool,

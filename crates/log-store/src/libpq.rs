@@ -103,8 +103,9 @@ impl Dialer {
         dial::first_success(addresses, open_at).await
     }
 
-    /// Logs in at one address. As in libpq, a given `connect_timeout` limits the whole login. The
-    /// error wraps the driver's, if there is one.
+    /// Logs in to PostgreSQL at one address. As in libpq, the parameter `connect_timeout`, if set,
+    /// limits the whole login. Any error other than that timeout wraps the PostgreSQL driver's
+    /// error.
     pub(crate) async fn log_in(
         &self,
         address: Config,

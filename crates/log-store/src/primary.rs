@@ -1,4 +1,5 @@
-//! A connection to the PostgreSQL primary of an application, for the outbox.
+//! A connection to the primary server of an application's PostgreSQL database. It is used by the
+//! outbox, which relays writes from that database to Rollcall.
 //!
 //! It connects as the log store does, but keeps no session state, so that it works through a pooler
 //! in transaction mode. It does not retry.

@@ -64,7 +64,8 @@ pub struct Archiver {
     /// The monotonic time, for all timers.
     now_ms: u64,
     date: Option<Date>,
-    /// The time between two sweeps, which is a quarter of `erase_within_s`.
+    /// The time between two sweeps, which delete unreferenced objects from the storage. It is a
+    /// quarter of the setting `erase_within_s`, the deadline for erasing deleted data.
     period_ms: u64,
     /// The state of the generator for the names of folders and objects.
     random: u64,
@@ -104,7 +105,8 @@ pub struct Archiver {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TaskId(u64);
 
-/// An operation for the driver, which must answer it exactly once.
+/// An operation that the archiver asks its driver (the server code that runs it) to perform. The
+/// driver must pass exactly one reply to `Archiver::handle`.
 #[derive(Clone, Debug)]
 pub enum Task {
     /// Reads the object with this name.
@@ -166,7 +168,8 @@ pub enum Notice {
     /// A read of this archived object has failed or stalled, although the storage as a whole is not
     /// known to be down.
     Unreadable(Archived),
-    /// This room grows so fast that its size limit would soon displace its history.
+    /// This room receives messages so fast that its older ones will soon be evicted to keep the
+    /// room within its size limit.
     Flooded(RoomKey),
     /// The storage folder has this object, which this cluster did not write.
     ///
@@ -206,7 +209,8 @@ pub enum Notice {
     BackupUnreadable(Seal),
 }
 
-/// Where new objects are stored.
+/// Where the archiver stores new objects: the cluster's folder in the archive storage, and the
+/// number (round) of the latest sweep for unreferenced objects. Both are part of an object's name.
 #[derive(Clone, Copy, Debug)]
 struct Place {
     folder: Folder,

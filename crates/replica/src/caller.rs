@@ -34,8 +34,11 @@ struct Pending {
     started: Instant,
     /// The number of attempts of this write that were sent and may still reach the replicated log.
     attempts: u32,
-    /// The log index of the last command applied here before this write's first attempt; see
-    /// [`Submitted::since`].
+    /// The log index of the last command that this server had applied before this write's first
+    /// attempt.
+    ///
+    /// It is sent as [`Submitted::since`]. If stored results of later log entries have been
+    /// evicted, the write's own may be among them, so a retry is ignored and cannot apply twice.
     since: Index,
 }
 

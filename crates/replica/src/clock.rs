@@ -117,9 +117,12 @@ impl Clock {
         Some(stamp_ms)
     }
 
-    /// The two times for a log entry that both timestamps new records and expires old ones. If the
-    /// wall clocks have jumped forward and the jump is not accepted yet, the timestamp is already
-    /// the later time; see [`Self::stamp_ms`].
+    /// The times for a log entry that both timestamps new records (`stamp_ms`) and expires old ones
+    /// (`expiry_ms`).
+    ///
+    /// If the wall clocks have jumped forward and the jump is not accepted yet, the timestamp is
+    /// already the later time. A record with the earlier time could expire as soon as the jump is
+    /// accepted.
     pub(crate) fn record_date(&self) -> Option<Date> {
         Some(Date { stamp_ms: self.stamp_ms()?, expiry_ms: self.expiry_ms() })
     }

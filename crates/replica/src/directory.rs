@@ -98,7 +98,8 @@ use snapshot::{Builder, MessageItem};
 use state::{Failure, StoredEntry};
 pub use state::{KeyPrefixes, RoomStates, StateEvent, StateVersion};
 
-/// How many ended sessions are remembered for retries (R35 of docs/internals/replication.md).
+/// How many ended sessions the replicated state remembers, so that a client's retry of a write
+/// still gets the original result (rule R35 of docs/internals/replication.md).
 const ENDED_SESSIONS: usize = 100_000;
 /// The approximate size in bytes of one `Command::Load` chunk, comparable to other log entries.
 pub(crate) const LOAD_BYTES: usize = 8 * 1024;
@@ -158,7 +159,8 @@ pub struct Directory {
     grace: Duration,
     call_results: CallResults,
     keys: Keys,
-    /// The cluster's member list, if it was ever changed (R40).
+    /// The list of the cluster's servers from the latest membership change in the log, or `None` if
+    /// the membership has never changed.
     members: Option<Members>,
     last_change: last_change::Observed,
 }
@@ -292,14 +294,16 @@ impl Directory {
         self.grace
     }
 
-    /// The log's current format, which all servers support and which limits the commands that may
-    /// be appended (R38).
+    /// The replicated log's current format (encoding version), which all servers support. A command
+    /// that needs a newer format must not be appended, so that every server can decode every entry
+    /// (rule R38 of docs/internals/replication.md).
     #[must_use]
     pub const fn format(&self) -> Format {
         self.database.format
     }
 
-    /// The latest member list in the log, if it was ever changed (R40).
+    /// The list of the cluster's servers from the latest membership change in the log, or `None` if
+    /// the membership has never changed.
     #[must_use]
     pub const fn members(&self) -> Option<&Members> {
         self.members.as_ref()
@@ -505,8 +509,9 @@ impl Directory {
         let Some(session) = self.sessions.get(client) else {
             return Written::NotCurrent;
         };
-        // Check first whether the session's write is a retry. The order of the checks in this
-        // function is specified by rule R23 of docs/internals/replication.md.
+        // Check first whether the write is a retry, so that it gets its stored result even if the
+        // session has ended since. Rule R23 of docs/internals/replication.md specifies the order of
+        // the checks in this function.
         let digest = write.digest(self.format());
         match session.results.lookup(request) {
             Lookup::Known(it) if it.answers(&write, digest) => {

@@ -197,7 +197,8 @@ impl Archiver {
         self.backups.retained.shortage = bytes;
     }
 
-    /// Sets the memory that a backup's parts may take, in bytes. Call it before each poll.
+    /// Sets how many bytes of memory the archiver may use for the parts (the pieces of the backup
+    /// file) that it uploads. Call it before each poll.
     pub const fn set_spare_memory(&mut self, bytes: u64) {
         self.backups.retained.spare = bytes;
     }

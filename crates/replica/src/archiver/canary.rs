@@ -366,8 +366,9 @@ impl Canaries {
 
 /// The longest time between two canaries.
 const INTERVAL_MS: u64 = 60_000;
-/// How long the archiver waits for votes before it decides without a majority. [`SLOW_VOTE_MS`]
-/// applies instead while a server that is up, and may have storage, has not voted.
+/// How long the archiver waits for the servers to report (vote) whether they can read a new test
+/// object, before it decides without a majority. [`SLOW_VOTE_MS`] applies instead while a server
+/// that is up, and may have archive storage, has not voted.
 const VOTE_MS: u64 = 2000;
 const SLOW_VOTE_MS: u64 = 10_000;
 /// How long the archiver waits for a new test object (canary) to be confirmed as readable, before

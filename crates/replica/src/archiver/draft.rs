@@ -76,7 +76,8 @@ pub(super) struct Excess {
 /// How the messages that a rewrite keeps are divided into new segments (archived objects).
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Layout {
-    /// No message remains, so nothing is read.
+    /// All messages of the replaced segments (archived objects) are evicted, so those segments are
+    /// not read and no new ones are written.
     Drop,
     /// The messages fill full-size (closed) segments. The remainder forms a smaller, open segment,
     /// which a later flush may merge with newer messages.
@@ -87,7 +88,8 @@ pub(super) enum Layout {
     /// The first new segment is as small as the evicted part, and each next one is twice as large.
     /// The next eviction then only has to rewrite a small segment.
     Cut(Timeline),
-    /// The messages stay in one segment, unless it is too large.
+    /// The rewritten messages stay together in one segment (archived object). They are split into
+    /// several only if that segment would be too large.
     Fold,
 }
 

@@ -166,7 +166,8 @@ impl<'a> History<'a> {
         Some(Draft::new(self.view, self.room, choice, &[], self.excess(visit)))
     }
 
-    /// The position of the oldest readable segment that `is_due` accepts.
+    /// The position of the room's oldest segment (archived object with messages) that is readable
+    /// and for which `is_due` returns true.
     pub(super) fn find(self, is_due: impl Fn(&Stub) -> bool) -> Option<usize> {
         self.segments().iter().position(|stub| is_due(stub) && self.is_readable(stub))
     }

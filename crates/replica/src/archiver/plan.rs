@@ -54,7 +54,8 @@ pub(super) struct Planner {
     /// the last scan of all archived rooms began. The next scan then starts early, to repeat the
     /// job.
     pub(super) has_failed: bool,
-    /// See [`Archiver::set_surplus`].
+    /// How many bytes of room state to move to the archive because the server is short of memory,
+    /// even if the rooms' budgets have space. [`Archiver::set_surplus`] sets it.
     pub(super) surplus: usize,
 }
 
@@ -181,8 +182,9 @@ impl Archiver {
         best.into_sorted_vec().into_iter().rev().map(|(rank, name)| (rank, name.clone())).collect()
     }
 
-    /// The room's place in the order of archiving, and a description of its state. `None` if the
-    /// room is not under `rule`, or its state may not be archived now.
+    /// The room's rank in the order in which rooms are archived, and a description of its state.
+    /// Returns `None` if `rule` is not the room rule that applies to this room, or if the room's
+    /// state may not be archived now.
     fn candidate(&self, view: View<'_>, rule: &Rule, name: &RoomName) -> Option<(Rank, Movable)> {
         // `OUTBOX_ROOM` is never archived. The outbox, which relays writes from an application's
         // PostgreSQL database, stores its cursor there. Each of its commits needs that room, so an

@@ -380,8 +380,9 @@ const DRAIN_MS: u64 = 10_000;
 /// The least time between a new archiver's first two sweeps for unreferenced objects, unless the
 /// regular interval between sweeps is shorter.
 const SECOND_SWEEP_MS: u64 = 60_000;
-/// The pause between two attempts to shorten a backup's suspension of sweeps. It gives the
-/// published state time to show the result of the first.
+/// The pause between two attempts to shorten the time for which a backup suspends sweeps (deletions
+/// of unreferenced objects). It lets the archiver's copy of the replicated state catch up with the
+/// result of the first attempt.
 const SHORTEN_MS: u64 = 5000;
 /// The most deletions in flight.
 const DELETES: usize = 16;

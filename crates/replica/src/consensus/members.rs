@@ -122,8 +122,9 @@ impl fmt::Display for Unchanged {
 impl std::error::Error for Unchanged {}
 
 impl Consensus {
-    /// Whether the log ends with the next member list, after which the current members append
-    /// nothing (R40).
+    /// Whether the log's last entry is a membership change that this server has not switched to
+    /// yet. Nothing may be appended after that entry under the current member list (rule R40 of
+    /// docs/internals/replication.md).
     pub(crate) fn is_closed(&self) -> bool {
         let last = self.stored.log.entry(self.stored.log.last()).map(|entry| &entry.op);
         let next = |members: &Members| members.number() > self.config.members.number();
@@ -303,8 +304,9 @@ impl Consensus {
         self.timers.set(Timer::Suspect, self.now);
     }
 
-    /// Compares a peer's member list with this server's and returns whether they match. The server
-    /// with the older list learns the newer one from HELLO and closes the connection (R42).
+    /// Returns whether the member list in a peer's handshake message (HELLO) matches this server's.
+    /// If not, the server with the older list learns the newer one from that message and closes the
+    /// connection (rule R42 of docs/internals/replication.md).
     pub(super) fn compare_members(&mut self, hello: &Hello) -> Result<bool, Violation> {
         let theirs = hello.members.as_ref().ok_or(Violation::Hello)?;
         self.config.members.learn(theirs);

@@ -22,8 +22,8 @@ use crate::fault::{Fault, planted};
 /// from exhausting the epoch range.
 const EPOCH_LEAP: u64 = 1 << 32;
 
-/// How long arriving bytes keep a connection open without completing a message (R3). A part of
-/// 256 KiB arrives in this time at 35 kbit/s.
+/// How long a peer connection stays open while bytes keep arriving but complete no message (rule R3
+/// of docs/internals/replication.md). A message of 256 KiB arrives in this time at 35 kbit/s.
 const MESSAGE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A connection to another server.
@@ -63,8 +63,8 @@ pub enum CloseReason {
     Silent,
     /// Bytes kept arriving, but completed no message within the timeout.
     Incomplete,
-    /// This server has just learned which cluster it belongs to, and reconnects to announce that in
-    /// HELLO (R26).
+    /// This server has just learned which cluster it belongs to. It reconnects to announce the
+    /// cluster's id in a new handshake message, HELLO (rule R26 of docs/internals/replication.md).
     Joined,
     /// The two servers have different member lists, or the list has just changed. The server with
     /// the older list has been sent the newer one (R42).
@@ -93,7 +93,8 @@ pub enum Violation {
     Log,
     /// The peer acknowledged something that it was never sent.
     Acknowledgement,
-    /// The peer's version is too old for a message that it must receive (R38).
+    /// This server must send the peer a message that the peer's version of Rollcall is too old to
+    /// decode.
     Version,
 }
 
@@ -423,13 +424,15 @@ impl Consensus {
         greeted.map(|(node, _)| *node).collect()
     }
 
-    /// The format required to encode this server's whole log (R38).
+    /// The format (encoding version) that is required to encode this server's whole replicated log.
     #[must_use]
     pub const fn format(&self) -> Format {
         self.stored.log.format()
     }
 
-    /// The newest format that all members support, or `None` unless all are connected (R38).
+    /// The newest format (encoding version) that all members support. It is `None` unless all are
+    /// connected, because each connection negotiates its format (rule R38 of
+    /// docs/internals/replication.md).
     #[must_use]
     pub fn common_format(&self) -> Option<Format> {
         if planted(Fault::FormatBeforeAll) {

@@ -36,7 +36,9 @@ use crate::command::Cause;
 /// What a commit adds to and removes from every total that has a limit.
 #[derive(Debug)]
 pub(super) struct Demand<'a> {
-    /// The size of each changed room, in the order of their names. The limit is `room_state_bytes`.
+    /// The size of the state of each room that the commit changes, in the order of the rooms'
+    /// names. Each is limited by the setting `room_state_bytes`, the most state that one room may
+    /// have.
     pub(super) rooms: &'a [Total],
     /// For each changed room whose rule has `members_write = "own"`, the size of the state entries
     /// that belong to the committing member. The limit in each `Total` is the whole room's, and one
@@ -89,7 +91,8 @@ pub(super) struct Budget {
     /// The subject's share of the budget is then checked, even if the commit deletes as much in
     /// another room. Otherwise a subject could keep moving other users' space to its own rooms.
     pub(super) has_larger_room: bool,
-    /// The use of `archive_bytes`, if the budget's rule has that setting.
+    /// How much of the archive's size limit (the setting `archive_bytes`) is used. `None` if the
+    /// room rule that defines this budget has no archive.
     pub(super) archive: Option<Fill>,
     /// How much of this budget the commit's token subject holds, or `None` if the commit has no
     /// subject.

@@ -317,8 +317,9 @@ impl Database {
         self.messages().needs_fold(segment.room.history(), &segment.stub)
     }
 
-    /// The archived object that holds a room's state, if the state is archived. A read must fetch
-    /// and attach that object first, or it would find the room empty.
+    /// The record of the object in the archive storage that holds a room's state, if the state was
+    /// moved there. A reader must first fetch that object and pass it to `Database::attach`, which
+    /// makes its content visible. Otherwise the room would appear empty.
     #[must_use]
     pub fn archived_state(&self, room: &RoomName) -> Option<Archived> {
         let stub = self.state().stub(room.as_str()).filter(|_| !planted(Fault::StubReadsAsEmpty));
@@ -327,8 +328,9 @@ impl Database {
         Some(Archived::new(room.into(), Kind::State, stub))
     }
 
-    /// The archived message objects (segments) that must be fetched and attached before calling
-    /// [`Database::messages_page`] with these arguments.
+    /// The segments (objects in the archive storage) whose messages [`Database::messages_page`]
+    /// needs for these arguments. The caller must first fetch each one and pass it to
+    /// `Database::attach`, which makes its messages visible to reads.
     #[must_use]
     pub fn archived_for_page<'a>(
         &self,
@@ -339,8 +341,9 @@ impl Database {
         self.messages().archived_page(scope.into(), before, limit)
     }
 
-    /// The archived message objects (segments) that must be fetched and attached before calling
-    /// [`Database::messages_page_after`] with these arguments.
+    /// The segments (objects in the archive storage) whose messages
+    /// [`Database::messages_page_after`] needs for these arguments. The caller must first fetch
+    /// each one and pass it to `Database::attach`, which makes its messages visible to reads.
     #[must_use]
     pub fn archived_for_page_after<'a>(
         &self,

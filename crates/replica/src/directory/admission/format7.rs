@@ -86,9 +86,10 @@ fn pin_obstacle(
     kept: impl FnOnce() -> Option<usize>,
 ) -> Option<Obstacle> {
     let allowed = fill.limit.saturating_sub(used_after).max(fill.limit / 4);
-    // The choice of obstacle decides what happens to a write over the limit: with `StateShare` it
-    // waits and is retried, and with `Pins` it fails. Waiting helps only while the budget is over
-    // three quarters full, because only then does the archiver make space.
+    // The choice of obstacle (the reason why a commit is blocked) decides what happens to a commit
+    // whose token subject keeps too much in memory: with `StateShare` it waits and is retried, and
+    // with `Pins` it fails. Waiting helps only while the budget is over three quarters full,
+    // because only then does the archiver make space.
     let obstacle = if fill.excess() > 0 { Obstacle::StateShare } else { Obstacle::Pins };
     (fill.used > fill.limit / 2 && kept()? > allowed).then_some(obstacle)
 }

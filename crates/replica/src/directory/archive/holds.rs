@@ -1,6 +1,8 @@
-//! Holds, which pause the writes to a room's state or messages while the archiver uploads them
-//! (A10). A writer could otherwise change the room during every upload, and so keep any number of
-//! rooms in memory.
+//! A *hold* pauses the writes to a room's state or messages while the archiver uploads them (rule
+//! A10 of docs/internals/archive.md).
+//!
+//! A write during an upload makes the uploaded copy outdated, so the room stays in memory. Without
+//! holds, a client that keeps writing could keep any number of rooms in memory.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

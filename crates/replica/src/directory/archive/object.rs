@@ -126,8 +126,9 @@ impl Object {
         self.entries.len() + self.timelines[Public].len() + self.timelines[Direct].len()
     }
 
-    /// The messages of this archived segment as readers must see them: without those that were
-    /// evicted or loaded into memory since the upload, and with the later changes in `overlay`.
+    /// The messages of this segment (object in the archive storage) as readers must see them. Those
+    /// that were evicted or loaded back into memory since the upload are left out, and the later
+    /// edits and deletions in `overlay` are applied.
     pub(crate) fn retained(&self, stub: &Stub, overlay: &Overlay) -> Arc<Timelines> {
         if overlay.iter().all(|it| it.is_empty()) && stub.items() == self.len() {
             return Arc::clone(&self.timelines);
@@ -235,7 +236,8 @@ pub(super) fn encode(id: ObjectId, room: &RoomKey, items: &Items) -> Encoded {
     let write = |format: Format| {
         format.write(&(room, items), Format::FIRST.write(&format, MAGIC.to_vec())?)
     };
-    // An object has the oldest format that can encode it, whatever the log's format is.
+    // An archived object is written in the oldest format (encoding version) that can encode its
+    // content, even if the replicated log uses a newer one.
     let bytes = [SINCE, Format(7), Format(10)].into_iter().find_map(|format| write(format).ok());
     let bytes = bytes.expect("format 10 encodes every object");
     let checksum = crc32fast::hash(&bytes);

@@ -113,10 +113,11 @@ pub struct Recovery {
     /// a later revision. It is the revision of the last direct message in the room's preceding
     /// objects, or of the room's last erasure if that is later.
     earlier_direct: Revision,
-    /// The revision of the room's last evicted direct message. Direct messages up to it are left
-    /// out of the rebuilt object.
+    /// The revision of the room's last evicted direct message. Direct messages up to that revision
+    /// are left out when the missing or corrupt archived object is rebuilt.
     ///
-    /// It is 0 instead if the eviction has reached the last direct message of the lost object.
+    /// The field is 0, and so excludes nothing, if that revision is at or after the last direct
+    /// message that the missing or corrupt object held.
     evicted_direct: Revision,
     /// The edits and deletions (patches) that memory holds for the messages of the object that is
     /// being rebuilt. They are newer than that object was, so they override the copies of those

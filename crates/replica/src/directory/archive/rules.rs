@@ -39,9 +39,13 @@ pub enum Limit {
     MessageAge,
     /// `room_message_bytes`
     RoomMessageBytes,
-    /// `state_age_s`. A room rule that omits this key counts as asking for no limit. Omitting
-    /// `message_age_s` or `room_message_bytes` does not count as asking for a value, unless the
-    /// rule in the log also took that limit from the top-level settings and the file sets it there.
+    /// The setting `state_age_s`, after which a room's unchanged state expires.
+    ///
+    /// A room rule in a configuration file that omits this key asks for no limit. The other two
+    /// limits differ: a rule that omits `message_age_s` or `room_message_bytes` asks for no
+    /// particular value. The exception is a limit that the rule in the replicated log also took
+    /// from the top-level settings. The configuration file's top-level value then counts, if it has
+    /// one.
     StateAge,
 }
 

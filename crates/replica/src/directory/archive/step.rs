@@ -44,7 +44,8 @@ pub(crate) enum Op {
     /// Replaces a room's state in memory by a stub, the record of its uploaded object. The step
     /// applies only if the state has not changed since the revision in the stub.
     State(RoomKey, Stub),
-    /// Replaces a room's single message object. It occurs only in format 6.
+    /// Replaces the archived object that holds all of a room's archived messages. This step occurs
+    /// only in log format 6, which stored them in a single object.
     Messages(Box<Rewrite>),
     /// Brings one part of an archived object back into memory: its state entries or messages from
     /// position `from` on.
@@ -92,8 +93,9 @@ pub(crate) enum Op {
     /// Drops the copies of a room's archived messages that were brought into memory (*lifted*) for
     /// a write, but that no write has changed.
     DropLifted(#[serde(with = "OnlySince::<7>")] RoomKey),
-    /// Ends, at an operator's request, the delay of the lower retention limits that were already
-    /// announced at this `reductions_version`.
+    /// Ends, at an operator's request, the waiting time before lowered retention limits apply. It
+    /// affects only the limits that had already been announced when `Database::reductions_version`
+    /// returned this number.
     EndDelay(#[serde(with = "OnlySince::<9>")] u64),
 }
 
@@ -192,8 +194,9 @@ impl Step {
 }
 
 impl Step {
-    /// Whether the step is *bookkeeping*: even an idle cluster logs it, and a restore does not need
-    /// it. Such steps alone cause no new backup (A20).
+    /// Whether this log entry of the archive is *bookkeeping*: even an idle cluster writes it, and
+    /// a restore from backup does not need it. A periodic backup may be skipped if the log has had
+    /// only such entries since the last one (rule A20 of docs/internals/archive.md).
     pub(crate) fn is_bookkeeping(&self) -> bool {
         use FaultOp::{Stalled, Swept, Uploads};
         use ProofOp::{Canary, Confirm, Seen, Stored};

@@ -127,8 +127,9 @@ impl Timer<'_> {
         reduction.waited_ms >= self.delay_ms
     }
 
-    /// Whether the leader should log `reductions`: one was added or removed, or enough waiting time
-    /// has passed since the last entry.
+    /// Whether the leader should write `reductions` (lower limits that wait for their delay) to the
+    /// replicated log: one was added or removed, or their waiting times have grown enough since
+    /// they were last written.
     pub(super) fn must_log(self, reductions: &[Reduction]) -> bool {
         let logged = self.database.reductions();
         let step_ms = (self.delay_ms / 100).clamp(MIN_STEP_MS, Reduction::STEP_MS);

@@ -364,8 +364,9 @@ impl Rooms<'_> {
         }
     }
 
-    /// The highest value that any server states for a limit. A server that states none counts as
-    /// stating the logged value.
+    /// The value of a retention limit that the servers agree on for these rooms: the highest in any
+    /// server's configuration file. A server whose file gives no value counts as asking for the
+    /// value that is in force in the replicated log.
     fn agreed(&self, limit: Limit) -> u64 {
         let current = limit.of(self.current);
         let stated =
@@ -423,7 +424,9 @@ impl Rooms<'_> {
         self.statements.iter().map(|statement| (*statement)?.evicting_budget()).min().flatten()
     }
 
-    /// Like [`Self::evicting_budget`], but only if every server turns the archive off deliberately.
+    /// The smallest memory budget for messages (`message_bytes`) among the servers' rules for these
+    /// rooms, if every server turns the archive off deliberately. A rule that may lack
+    /// `archive_bytes` only because its configuration file was truncated makes the result `None`.
     fn agreed_budget(&self) -> Option<usize> {
         let current = Rule { inherits_archive: self.inherits_archive(), ..self.current.clone() };
         let is_deliberate =
@@ -431,8 +434,9 @@ impl Rooms<'_> {
         self.evicting_budget().filter(|_| is_deliberate)
     }
 
-    /// Keeps the archive on in `rule`, although the leader's configuration omits it. An archive
-    /// that came from a rule with a shorter prefix takes that rule's size.
+    /// Keeps the archive on in the new `rule`, although the leader's configuration has no
+    /// `archive_bytes` (the archive's size limit) for these rooms. If the rooms inherited their
+    /// archive from a rule with a shorter prefix, `rule` gets that rule's size limit.
     fn keep_archive(&self, rule: &mut Rule) {
         let stated = self.exact().filter_map(|statement| statement.rule.archive_bytes).max();
         let kept = self.current.archive_bytes.max(stated);

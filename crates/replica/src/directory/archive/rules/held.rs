@@ -19,19 +19,21 @@ pub struct HeldRule {
     /// The settings that stay higher than configured, each with its configuration key and its value
     /// in that key's unit. `None` means no limit.
     pub values: Vec<(&'static str, Option<u64>)>,
-    /// The servers that hold up a lower value: another server is configured with it, and these are
-    /// not.
+    /// The servers that keep a limit from being lowered: another server's configuration has a lower
+    /// value, but theirs do not.
     pub waiting_for: BTreeSet<Reporter>,
 }
 
-/// Why a logged rule keeps higher limits than a server's configuration asks for.
+/// Why a room rule in the replicated log keeps higher retention limits than a server's
+/// configuration file asks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HoldCause {
     /// A server omits the rule, or some of its keys.
     Omitted,
     /// No server has the rule.
     Removed,
-    /// Only some servers state a lower value.
+    /// Only some servers' configuration files have the lower limit, and lowering it needs the
+    /// agreement of all servers.
     Disputed,
     /// Every server's configuration turns the archive off, but it stays on because the rooms'
     /// messages do not fit into memory.

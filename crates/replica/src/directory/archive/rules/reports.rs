@@ -84,8 +84,9 @@ pub struct Derived {
     pub(super) empty: Vec<String>,
     /// The reductions of archived rooms' limits that still wait for `retention_delay_s` to pass.
     ///
-    /// Each carries the total time that it has waited so far. With an increment, applying this step
-    /// twice would shorten the delay.
+    /// Each reduction carries the total time that it has waited so far. If it carried only the time
+    /// since the previous log entry, a duplicate of this entry would count that time twice and
+    /// shorten the delay.
     #[serde(with = "Since::<9>")]
     #[serde(rename = "falls")]
     pub(super) reductions: Vec<Reduction>,
