@@ -245,8 +245,9 @@ impl Config {
         !self.requires_token() && self.is_loopback_only() && !self.is_behind_proxy()
     }
 
-    /// Whether the server accepts clients without a token although `open_to_all` is not set. That
-    /// is allowed only because the server listens on loopback.
+    /// Whether the server accepts clients without a token, although the operator has not allowed
+    /// that for other machines with the setting `open_to_all`. Such a configuration is valid only
+    /// if the server listens on loopback.
     pub(crate) const fn relies_on_loopback(&self) -> bool {
         !self.requires_token() && !self.open_to_all
     }
@@ -401,7 +402,8 @@ pub const BASE_PORT: u16 = 7101;
 pub const SHUTDOWN_NOTICE_MS: u64 = 500;
 /// The allowed range for how long a server keeps serving after a shutdown signal, in milliseconds.
 pub const SHUTDOWN_NOTICE_MS_RANGE: RangeInclusive<u64> = 0..=600_000;
-/// The allowed range of a drain's duration, in milliseconds.
+/// The allowed duration of a drain, in milliseconds. A drain is the period over which a server
+/// gradually closes its client connections.
 pub const DRAIN_MS_RANGE: RangeInclusive<u64> = 0..=3_600_000;
 
 #[cfg(test)]

@@ -42,8 +42,9 @@ pub(crate) struct ConfigSource {
     pub(crate) read: Arc<ReadConfig>,
 }
 
-/// Reads the configuration as a reload would, with the changed keys that need a restart. Returns
-/// `None` if it is invalid.
+/// A function that reads the configuration as a reload would. It returns the configuration and the
+/// changed settings that take effect only after a restart, or `None` if the configuration is
+/// invalid.
 type ReadConfig = dyn Fn() -> Option<(Config, BTreeSet<String>)> + Send + Sync;
 
 /// The server-wide state, shared by all threads.
@@ -74,9 +75,10 @@ pub(crate) struct Context {
     pub(crate) disconnects: Disconnects,
     pub(crate) takeovers: Takeovers,
     pub(crate) top: Top,
-    /// The connections of this server's polling clients.
+    /// The connections of this server's clients that use HTTP long polling instead of WebSocket.
     pub(crate) pipes: Pipes,
-    /// Carries the requests of other servers' polling clients to those servers.
+    /// Forwards an HTTP long polling request that has reached this server to the server that holds
+    /// the client's connection.
     pub(crate) peer_pool: PeerPool,
     /// Whether shutdown was requested. The server reports that it is not ready, but keeps serving
     /// briefly.
@@ -271,7 +273,8 @@ impl Context {
         self.set_access_if(access, |_| true);
     }
 
-    /// Replaces the access settings if the current ones are as expected. Returns whether it did.
+    /// Replaces the access settings (authentication, TLS and other reloadable settings) if
+    /// `is_expected` returns true for the current ones. Returns whether they were replaced.
     pub(crate) fn set_access_if(
         &self,
         mut access: Access,

@@ -80,8 +80,9 @@ fn assess(status: &Status, answered: bool) -> (Health, String) {
     } else {
         let lost = are(&blank, "missing data and cannot vote");
         let advice = if total - blank.len() < majority {
-            // Even if all servers were up, too few still have their data to form a quorum. They
-            // therefore cannot readmit the servers that lost theirs.
+            // Even if all servers were up, too few of them still have their data to form a quorum.
+            // A server that has lost its data cannot vote until a quorum readmits it, so the
+            // cluster cannot recover by itself.
             let those = named(&present);
             format!(
                 "Keep the data directory of {those}: it may be the only complete copy. If the \

@@ -156,8 +156,8 @@ impl Memory {
         }
     }
 
-    /// The limit that a server needs to start from a backup of `database`, if the present one is
-    /// too low.
+    /// The memory limit that this server would need to start from a backup that holds the
+    /// replicated state `database`. Returns `None` if the present limit is enough.
     pub(crate) fn restore_shortfall(&self, database: &Database) -> Option<u64> {
         self.pressure().shortfall(database.restore_overhead_bytes() as u64)
     }
@@ -170,14 +170,16 @@ impl Memory {
         self.pressure().surplus(stored)
     }
 
-    /// The most bytes that a journal segment, or the log between two snapshots, may hold. It is a
-    /// 64th of the memory limit, and `None` if the memory guard is off.
+    /// The most bytes that one segment of the journal (the replicated log on disk), or the log
+    /// between two snapshots, may hold. It is a 64th of the memory limit. It is `None` if the
+    /// memory guard, which refuses writes when memory is full, is off.
     pub(crate) fn step_bytes(&self) -> Option<u64> {
         self.pressure().step_bytes()
     }
 
-    /// Caps the default of `history_bytes` at a sixteenth of the memory limit. That changes it only
-    /// for limits below 512 MiB.
+    /// Caps the default of `history_bytes`, the memory for each queue of changes that are retained
+    /// for resuming subscribers, at a sixteenth of the memory limit. That lowers the default only
+    /// if the memory limit is below 512 MiB.
     pub(crate) fn fit_history(&self, tuning: &mut Tuning) {
         if let (None, Some(bytes)) = (tuning.history_bytes, self.pressure().history_bytes()) {
             tuning.history_bytes = Some(tuning.history_bytes().min(bytes as usize));

@@ -101,8 +101,9 @@ impl OperatorKey {
         request.contains_key(CHALLENGE)
     }
 
-    /// Tells a local caller how to find the key file. If the request has a [`Question`], also adds
-    /// a proof that this server, reached at `at`, knows the key.
+    /// Adds a response header from which a local caller can find the operator key's file. If the
+    /// request has a challenge ([`Question`]), this also adds an HMAC which proves that the server
+    /// at the address `at` knows the key.
     pub(crate) fn add_proof(&self, request: &HeaderMap, at: SocketAddr, answer: &mut HeaderMap) {
         let (header, location) = match &self.place {
             Place::DataDirectory(None) => return,

@@ -139,7 +139,7 @@ impl Outbox {
         *term.wait_for(|term| *term != 0).await.expect("the outbox keeps the sender")
     }
 
-    /// A new connection, which opens on first use.
+    /// Creates a connection to the outbox's PostgreSQL database. It connects on first use.
     fn tables(&self) -> Tables {
         Tables::new(self.primary.clone())
     }

@@ -108,8 +108,9 @@ pub(super) async fn check_blank(
     others.map_or(Ok(()), |seals| guard.permit_empty(&seals))
 }
 
-/// Fails if the archive has a backup of this single server that is ahead of its log. The data
-/// directory then comes from an old disk image.
+/// Fails if the archive has a backup with a later log index than the last entry in this server's
+/// replicated log. In a cluster of one server, that means that the data directory comes from an old
+/// disk image.
 async fn check_image(
     context: &Context,
     cluster: ClusterId,

@@ -69,7 +69,8 @@ pub(crate) fn check(config: &Config) -> Result<(), LogError> {
     startup::settings(log, None)?.check().map_err(LogError::Open)
 }
 
-/// A gateway that has joined the log and holds a node id, with the state that it starts from.
+/// A gateway that has registered in the log store (etcd or PostgreSQL) and was assigned a node id,
+/// with the replicated state that it starts from.
 pub(crate) struct JoinedLog {
     log: Log,
     base: Base,
@@ -374,7 +375,8 @@ impl Source for Gateway {
     }
 }
 
-/// The handle through which the service and the HTTP server reach a gateway's node.
+/// The handle through which the code that serves client and HTTP requests reaches the gateway's
+/// main task, which owns the replicated state.
 struct GatewayHandle {
     calls: Calls,
     published: Arc<Published>,

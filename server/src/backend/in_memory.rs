@@ -144,7 +144,8 @@ impl InMemory {
         self.publish(self.apply(Command::ExpireRecords(now_ms)).1, Vec::new())
     }
 
-    /// Does a leader's work at this time: applies the expiries and the waiting sessionless writes.
+    /// Does what a leader would do at the time `now_ms`: applies the queued writes that belong to
+    /// no client session, and removes the room state entries that have expired.
     pub(crate) fn lead(&self, now_ms: u64) -> Delivery {
         self.date_ms.store(now_ms, Ordering::Relaxed);
         let (_, port) = self.served.get_or_init(|| {

@@ -100,8 +100,8 @@ impl Access {
         self.source.auth.as_deref()
     }
 
-    /// A copy of these settings with the static tokens of `other`, or `None` if the tokens are
-    /// unchanged.
+    /// A copy of these settings whose static tokens (those listed in the table `[auth.tokens]`)
+    /// come from `other`. Returns `None` if the tokens are unchanged, or if authentication is off.
     pub(crate) fn with_tokens_of(&self, other: &Auth) -> Option<Self> {
         let before = self.auth.as_ref()?;
         let auth = before.clone().with_tokens_of(other);

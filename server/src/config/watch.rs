@@ -8,7 +8,8 @@ use rollcall_io::watched::{FileStamp, file_stamp};
 use rollcall_shared::wire::StatusWarning;
 use toml::{Table, Value};
 
-/// The configuration's files as the start or the last reload found them, and how they differ now.
+/// Remembers the configuration files as the server read them at its start or last reload, and how
+/// the files on disk have changed since.
 pub(crate) struct ConfigWatch(Mutex<State>);
 
 struct State {
@@ -53,7 +54,8 @@ impl ConfigWatch {
         Some(StatusWarning::new("config_differs".to_owned(), message))
     }
 
-    /// The number of reloads so far, and the files as the last reload or the start found them.
+    /// The number of configuration reloads so far, and the configuration files as the server read
+    /// them at the last reload, or at its start if there was none.
     pub(crate) fn loaded(&self) -> (u64, Loaded) {
         let state = self.lock();
         (state.reloads, state.loaded.clone())

@@ -68,7 +68,8 @@ pub(crate) fn encode_state(
     Ok(encoder.finish())
 }
 
-/// A backup that is read only as far as the scan needs.
+/// The backup that is being exported. It is read incrementally, only as far as the export needs for
+/// its next lines.
 struct Input<'a, R> {
     name: &'a str,
     stream: BufReader<R>,

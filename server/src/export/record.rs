@@ -99,11 +99,13 @@ pub struct StateLine {
     pub room: RoomName,
     /// The entry with its lifetime.
     pub entry: StateEntry,
-    /// The subject whose share of the budget includes the entry.
+    /// The token subject against whose share the entry's size counts. A share is the part of the
+    /// memory budget for room state that one subject may fill.
     pub subject: Option<Subject>,
 }
 
-/// How far the scan is, in messages and entries, whether they are selected or not.
+/// The progress of an export, counted in messages and state entries. The counts include those that
+/// the export's filter leaves out.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Progress {
@@ -142,8 +144,8 @@ impl Line {
         Self::from_members(&object).map_err(|fault| fault.into_parts().1)
     }
 
-    /// Whether a line that [`Line::write`] wrote is one that [`Totals`] counts. This does not parse
-    /// it.
+    /// Whether an export line that [`Line::write`] wrote holds a message, a reaction or a state
+    /// entry, and so is counted in [`Totals`]. Only the line's leading `type` field is examined.
     #[must_use]
     pub fn is_content(line: &[u8]) -> bool {
         let kind =

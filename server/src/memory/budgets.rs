@@ -16,7 +16,8 @@ struct Budget {
     table: String,
     /// The memory that the setting allows in all.
     bytes: u64,
-    /// The number of structures that may each grow to the setting's value.
+    /// How many separate queues or buffers may each grow to the setting's value. It is 1 except for
+    /// `history_bytes`, which limits each of several queues of retained changes.
     count: u64,
 }
 

@@ -88,7 +88,8 @@ impl Limits {
         Self { setting: None, proc: proc.to_owned(), mounts }
     }
 
-    /// The current limit, or `None` on a system without these files.
+    /// The process's current memory limit, or `None` if `/proc/meminfo` is unreadable, as on
+    /// systems other than Linux.
     pub(crate) fn read(&self) -> Option<Limit> {
         let meminfo = self.proc.join("meminfo");
         let total = field(&meminfo, "MemTotal:")? * 1024;

@@ -130,7 +130,8 @@ impl Pressure {
         }
     }
 
-    /// How many bytes the ended sessions may occupy, or `None` unless the memory is low or full.
+    /// How many bytes the records that the cluster keeps of ended sessions may occupy. Returns
+    /// `None`, for no limit, unless this server's memory is low or full.
     pub(super) fn ended_session_bytes(&self) -> Option<u64> {
         let sample = self.guarded().filter(|_| self.level >= Level::Low)?;
         Some(sample.limit.bytes() / ENDED_SESSIONS_DIVISOR)
@@ -172,7 +173,8 @@ impl Pressure {
         self.guards(sample) && is_close && has_freed
     }
 
-    /// Records the sample taken after a release, as the baseline for the next release.
+    /// Records a memory sample that was taken just after the allocator returned freed memory to the
+    /// kernel. Later samples are compared with it to decide when to return memory again.
     pub(super) fn released(&mut self, sample: Sample) {
         self.least_unused = sample.unused();
     }
@@ -189,7 +191,8 @@ impl Pressure {
         self.guarded().map(Sample::step_bytes)
     }
 
-    /// The cap on the default of `history_bytes`.
+    /// The cap on the default of the setting `history_bytes`, which limits the memory for the
+    /// history: the recent changes that are retained for resuming subscribers.
     ///
     /// A full server still accepts writes that replace values, and the history keeps the old
     /// values. So the history must fit into the memory that a full server keeps free.

@@ -109,7 +109,8 @@ fn id(key: &str) -> EntryId {
     }
 }
 
-/// Whether this is the cursor's room, or a name within it.
+/// Whether `name` is the reserved room in which the outbox stores its delivery progress (the
+/// cursor), or a name within that room.
 pub(crate) fn is_reserved(name: &str) -> bool {
     name == OUTBOX_ROOM || name.starts_with(PREFIX)
 }

@@ -46,8 +46,9 @@ pub(super) struct Opened {
     /// When the database formed its current batch of calls, in Unix microseconds. It is `None` if
     /// the migration or a repair has just created the row of the table `batch`.
     pub(super) taken_us: Option<u64>,
-    /// The id of the cluster that is running a sweep, or for which an operator has confirmed one. A
-    /// sweep removes from the cluster the data that a restored database has lost.
+    /// The id of the cluster that is running a sweep, or for which an operator has confirmed one.
+    /// After this database is restored from a backup, a sweep deletes from the cluster the outbox's
+    /// keys and messages that the database no longer has.
     pub(super) sweeper: Option<String>,
     pub(super) has_witness: bool,
 }
@@ -110,8 +111,9 @@ pub(super) struct OldestLane {
     pub(super) count: u64,
 }
 
-/// A finished sweep, which removed the cluster's data that a restored database had lost. It is
-/// reported for an hour, and for as long as the table `removed` holds copies of that data.
+/// A finished sweep: the deletion, from the cluster, of the keys and messages that the outbox's
+/// database no longer had after a restore. The status shows it for an hour, and for as long as the
+/// table `removed` holds copies of the deleted data.
 #[derive(Clone, Deserialize)]
 pub(super) struct Swept {
     pub(super) ago_s: f64,
@@ -223,7 +225,8 @@ impl Tables {
         self.query(&sql).await.map(drop)
     }
 
-    /// Lists at most `limit` rooms with missing keys, whose names sort after `after`.
+    /// Lists at most `limit` rooms that lack keys because the cluster has refused to set them. Only
+    /// rooms whose names sort after `after` are listed.
     pub(super) async fn incomplete_rooms(
         &mut self,
         after: &str,

@@ -72,7 +72,8 @@ pub(crate) trait Host {
     /// server is overloaded.
     fn share(&self) -> Share;
 
-    /// Checks a commit against the room rules, except for their limit `data_bytes`.
+    /// Checks a commit against the configured room rules, except for `data_bytes`, their limit on
+    /// the size of one message or state value.
     fn admit(&self, commit: Commit) -> Result<Commit, Error>;
 
     /// Whether this server would refuse the commit now, because its memory is nearly full.

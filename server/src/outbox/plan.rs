@@ -86,7 +86,8 @@ pub(crate) fn linked_targets<'a>(calls: &'a [Call], units: &[Range<usize>]) -> H
         .collect()
 }
 
-/// How many of the first units can go into one commit. The result is at least one.
+/// How many of the first `units` can go into one Rollcall commit, which is at least one. A unit is
+/// a range of `calls` that must be applied atomically, normally one SQL transaction.
 ///
 /// A commit applies all its state changes before its messages. So a transaction that changes state
 /// must not share a commit with an earlier one that has a message. The later transaction may have
@@ -116,8 +117,9 @@ pub(crate) fn sharing(calls: &[Call], units: &[Range<usize>]) -> usize {
     count
 }
 
-/// Builds a commit from calls. It is validated like a client's commit, but against the highest
-/// `data_bytes` that any room can have.
+/// Builds a Rollcall commit from the application's SQL calls. The commit is validated like a
+/// client's, except that the size of each message or value is checked only against the highest
+/// limit (`data_bytes`) that any room can have.
 pub(crate) fn commit(calls: &[Call]) -> Result<Commit, Error> {
     let mut changes = Vec::new();
     let mut messages = Vec::new();

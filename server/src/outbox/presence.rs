@@ -25,7 +25,8 @@ use super::host::Host;
 use applier::Applier;
 use recorder::Recorder;
 
-/// The two tasks of the presence table.
+/// The two tasks that maintain the presence table. The recorder queues presence changes in the
+/// database, and the applier moves them from that queue into the table.
 #[derive(Clone, Copy)]
 pub(super) enum Task {
     Recorder,

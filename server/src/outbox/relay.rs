@@ -293,7 +293,8 @@ impl<'a, H: Host> Relay<'a, H> {
         Ok(())
     }
 
-    /// Stores the database's address in the cluster, if the log's format has a place for it.
+    /// Stores the address of the outbox's PostgreSQL database in the cluster's replicated state,
+    /// unless the replicated log's format version is too old to hold that address.
     async fn update_record(
         &self,
         record: &OutboxRecord,
@@ -329,8 +330,9 @@ impl<'a, H: Host> Relay<'a, H> {
         Ok(database)
     }
 
-    /// Applies the batch's calls after the cursor. If some cannot be applied, it stops and returns
-    /// the verdicts that the database must record first.
+    /// Applies those of the batch's calls that the cluster has not applied yet. If some cannot be
+    /// applied, it stops and returns a decision for each remaining call, such as to refuse it or to
+    /// retry it later. The database must record those decisions before delivery continues.
     async fn deliver(&mut self, batch: &Batch) -> Result<Option<Amendment>, String> {
         let calls = &batch.calls;
         let applied = if self.cursor.batch == self.claim.batch { self.cursor.offset } else { 0 };
@@ -466,8 +468,8 @@ impl<'a, H: Host> Relay<'a, H> {
         Ok(())
     }
 
-    /// Deletes the delivered batch and waits for the next. Meanwhile it expires old rows, repairs
-    /// missing keys and applies revocations.
+    /// Deletes the delivered batch from the database and waits for the next. Meanwhile it deletes
+    /// expired rows, retries keys that the cluster has refused, and applies token revocations.
     async fn await_batch(&mut self) -> Result<(), String> {
         self.start_loads();
         self.pause = PAUSE_MIN;

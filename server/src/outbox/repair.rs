@@ -11,8 +11,9 @@ use crate::runtime::clock;
 
 #[derive(Default)]
 pub(super) struct Repairs {
-    /// A cached list of all rooms with missing keys. It is `None` if the table `missing` has
-    /// changed, or if the list needs several pages.
+    /// A cached list of all rooms that lack keys because the cluster has refused them. It is `None`
+    /// if the table `missing`, which lists those keys, has changed, or if one query cannot return
+    /// all the rooms.
     rooms: Option<Vec<IncompleteRoom>>,
     /// The last room of the previous page, after which the next check continues.
     after: String,
@@ -30,8 +31,8 @@ impl Repairs {
         self.next_check = Some(clock::timer_now() + BACKOFF);
     }
 
-    /// Tells the database to send the missing keys that fit now. It does nothing until the next
-    /// check is due.
+    /// Checks which of the keys that the cluster has refused would now fit into their rooms, and
+    /// makes the database send those keys again. It does nothing until the time `next_check`.
     pub(super) async fn tend(
         &mut self,
         host: &impl Host,

@@ -23,7 +23,8 @@ pub(super) enum Start {
     Wait(String),
 }
 
-/// What the cluster knows, for a comparison with the database.
+/// The cluster's id and its stored facts about the outbox. A starting relay compares them with the
+/// outbox's database, to detect that the database was restored or replaced.
 pub(super) struct Cluster<'a> {
     pub(super) id: &'a str,
     /// The address of the database that this server connects to.

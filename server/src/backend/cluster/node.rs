@@ -90,7 +90,8 @@ pub(crate) struct Node {
     wall_ms: u64,
     /// Signals a reload of the configuration, which may change the room rules.
     access: watch::Receiver<Arc<Access>>,
-    /// The check that the archive has no backups.
+    /// The check that the archive (the disk or object storage for backups and idle rooms) holds no
+    /// backups.
     ///
     /// If it has some, this server has probably lost its data, and must not start a new, empty
     /// cluster. The check runs only while the replica waits for permission to start one.
@@ -353,7 +354,8 @@ impl Node {
         self.replica.poll_timeout().is_some_and(|deadline| deadline <= clock::now())
     }
 
-    /// Feeds a bounded portion of client input to the replica. Returns the number of inputs fed.
+    /// Passes at most `CLIENT_INPUTS_PER_ROUND` client inputs from the shards (the threads that
+    /// serve clients) to the replica. Returns how many it has passed.
     fn feed_clients(&mut self, shards: &mut mpsc::Receiver<Batch>) -> usize {
         if self.shards.is_behind() {
             return 0;
@@ -541,7 +543,8 @@ impl Node {
         }
     }
 
-    /// Hands a round's responses and changes to the shards, and reports a stop of the replica.
+    /// Passes the responses and state changes of one event loop iteration to the shards (the
+    /// threads that serve clients). If the replica has stopped, this also reports the reason.
     fn deliver(&mut self, round: Round) {
         if let Some(why) = round.stop {
             self.peers.clear();

@@ -40,7 +40,7 @@ use crate::runtime::clock;
 use crate::telemetry::latency::Waiting;
 use link::End;
 
-/// An event from a peer connection to the node.
+/// An event that a peer connection sends to the node, the task that drives this server's replica.
 #[derive(Debug)]
 pub(crate) enum FromPeer {
     /// The connection is open. The node sends on it through `sender`.
@@ -53,8 +53,9 @@ pub(crate) enum FromPeer {
     Down { peer: NodeId, link: PeerLink },
 }
 
-/// The node's sending end of a peer connection. Dropping it closes the connection: at once if
-/// nothing is queued, and after a short timeout if the peer is not reading.
+/// The handle through which the node (the task that drives the replica) sends on a peer connection.
+/// Dropping the handle closes the connection: at once if nothing is queued, and after a short
+/// timeout if the peer is not reading.
 #[derive(Debug)]
 pub(crate) struct PeerSender {
     /// The queue of outgoing messages.
@@ -109,8 +110,8 @@ pub(crate) enum Arrival {
     },
 }
 
-/// Capacity of the channel from peer connections to the node. Connections stop reading when it is
-/// full.
+/// Capacity of the channel from the peer connections to the task that drives the replica. While the
+/// channel is full, the connections stop reading from their sockets.
 pub(crate) const FROM_PEERS: usize = 64;
 /// Capacity of a peer connection's send queue, in batches of frames. While the socket is blocked,
 /// the connection moves frames from this queue to its own backlog, so the queue fills only once
@@ -257,7 +258,8 @@ impl Peers {
         self.policy().introduce(self.process)
     }
 
-    /// The current connection to a peer, as needed to decide whether a new one may replace it.
+    /// Describes the current connection to a peer, if there is one: the id of the peer's process,
+    /// and the time since bytes last arrived. These decide whether a new connection may replace it.
     fn linked(&self, node: NodeId) -> Option<Linked> {
         let table = self.table.borrow();
         let current = table.get(&node)?;

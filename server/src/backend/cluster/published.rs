@@ -36,8 +36,8 @@ pub(crate) struct Published {
     /// The replicated state as applied on this server. It is updated before any response or event
     /// that depends on it is sent.
     view: ArcSwap<State>,
-    /// Lookups may be answered from `view` until this monotonic time, in microseconds. 0 means not
-    /// at all.
+    /// This server may answer lookups from `view`, its own copy of the replicated state, until this
+    /// time, in microseconds of the monotonic clock. 0 means that it may not do so at all.
     readable_until: AtomicU64,
     /// When the read lease ends, in microseconds of the monotonic clock. Unlike `readable_until`,
     /// it is also set while reads must wait for entries that are not committed yet.
@@ -75,8 +75,8 @@ impl Servers {
         self.members.servers().iter().chain(&self.invited)
     }
 
-    /// Builds the list of servers. For each peer whose URL is unchanged, it keeps what the earlier
-    /// list `known` has learned.
+    /// Builds the list of servers from `members`. If a peer has the same URL in the previous list,
+    /// `known`, the data about that peer is kept, such as its status report and round-trip time.
     fn new(members: Members, me: NodeId, known: Option<&Self>) -> Self {
         let others = members.servers().iter().filter(|(id, _)| *id != me);
         let other = |(id, url): &(NodeId, String)| {
@@ -249,8 +249,9 @@ impl Published {
         self.servers.load_full()
     }
 
-    /// Publishes the replica's state if it changed, the read lease and this server's role. Must be
-    /// called before any of the replica's new output is sent.
+    /// Makes the replica's read lease, role and any `changed` replicated state visible to the other
+    /// threads. It must be called before any of the replica's new output is sent to clients or
+    /// peers.
     pub(crate) fn publish(&self, replica: &Replica, now: Instant, changed: Option<Arc<State>>) {
         if let Some(state) = changed {
             self.view.store(state);
@@ -484,7 +485,8 @@ impl Published {
         other.reported().report = Some(report);
     }
 
-    /// Notes that a ping to `node` is due. The round trip to a non-member is not published.
+    /// Starts timing the round trip of a ping to the server `node`. If that server is not a member
+    /// of the cluster, the measurement is not reported.
     pub(super) fn begin_round_trip(&self, node: NodeId) -> Waiting {
         let mean = self.servers.load().others.get(&node).map(|other| other.round_trip.clone());
         mean.unwrap_or_default().begin()

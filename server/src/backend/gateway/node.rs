@@ -70,8 +70,9 @@ pub(super) struct Node {
     halt: Pending<()>,
     /// A snapshot being loaded from the store or another gateway.
     loading: Pending<Box<ReplicatedState>>,
-    /// The log position after which to continue reading if no snapshot can be fetched. It is set
-    /// only if the log store still has all entries that this gateway lacks.
+    /// A gateway that has fallen behind tries to fetch a snapshot. If that fails, it continues to
+    /// read the replicated log after this position. The field is set only if the log store still
+    /// has all entries that this gateway lacks.
     fallback_after: Option<u64>,
     /// The local snapshot being written, which yields its log position.
     saving: Pending<Position>,
@@ -345,8 +346,9 @@ impl Node {
         self.feed(input);
     }
 
-    /// Collects the state machine's output and publishes the state before delivering anything to
-    /// the shards.
+    /// Ends an iteration of the event loop. It collects the state machine's output, makes the new
+    /// replicated state readable for lookups, and only then passes responses and changes to the
+    /// shards (the threads that serve clients).
     fn finish_round(&mut self, inputs: usize) {
         let mut due = self.shards.new_round();
         while let Some(output) = self.gateway.poll_output() {
@@ -492,7 +494,8 @@ impl Node {
         assert!(!is_full, "only one request of each kind is in flight");
     }
 
-    /// Fetches the state from the store or another gateway.
+    /// Starts fetching a snapshot of the replicated state, in the background, from the log store or
+    /// another gateway.
     fn load(&mut self) {
         let (log, published, base) =
             (self.log.clone(), Arc::clone(&self.published), self.base.clone());

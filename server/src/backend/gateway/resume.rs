@@ -83,7 +83,8 @@ pub async fn resume_store(
     })
 }
 
-/// The base record (initial state) of the next cluster incarnation, and its first sequence number.
+/// Builds the base record, the initial state of the replicated log, for the cluster incarnation
+/// that replaces the one whose entries were lost. Also returns its first sequence number.
 async fn successor(
     records: &mut Records,
     base: &Base,

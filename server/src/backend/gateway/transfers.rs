@@ -139,8 +139,9 @@ async fn peer_urls(log: &Log, is_peer: impl Fn(NodeId, &String) -> bool) -> Vec<
     urls
 }
 
-/// Fetches a snapshot newer than log position `position` from the log store or another gateway. If
-/// `is_needed` is false, each source is tried only once.
+/// Fetches a snapshot newer than log position `position` from the log store or another gateway.
+/// `is_needed` is false if this gateway can catch up by reading the log instead. Each source is
+/// then tried only once.
 pub(super) async fn fetch(
     log: &Log,
     base: &Base,
@@ -201,8 +202,9 @@ async fn from_peer(
     Ok(state)
 }
 
-/// Checks that the log store still has the entries that a snapshot includes, before the snapshot is
-/// used. If it does not, the next request to the store halts this gateway.
+/// Checks, before a fetched snapshot is used, that the log store still has the log entries that the
+/// snapshot includes. If the store has lost them, this returns an error, and the next request to
+/// the store halts this gateway.
 async fn adopt(log: &Log, evidence: &Evidence) -> io::Result<()> {
     log.adopt(evidence);
     if log.records().contains(evidence).await? {

@@ -126,7 +126,8 @@ impl Envelope {
         })
     }
 
-    /// The bytes that the message counts as in a queue.
+    /// The size that counts toward a queue's limit: the bytes of the message's data, plus a fixed
+    /// estimate for the rest of the message.
     pub(crate) fn weight(&self) -> usize {
         OVERHEAD_BYTES + self.letter.publication.data.as_str().len()
     }
@@ -143,9 +144,11 @@ impl Envelope {
     }
 }
 
-/// The first byte of an encoded message without a token, and the format of the rest.
+/// The first byte of an encoded message that carries no details of its sender's JWT, and the format
+/// version in which the remaining bytes are encoded.
 const PLAIN: (u8, Format) = (1, Format(5));
-/// The first byte of an encoded message that has a token, and the format of the rest.
+/// The first byte of an encoded message that carries the subject and issue time of its sender's
+/// JWT, and the format version in which the remaining bytes are encoded.
 const WITH_TOKEN: (u8, Format) = (2, Format(6));
 /// The estimated memory of a message without its data.
 const OVERHEAD_BYTES: usize = 512;

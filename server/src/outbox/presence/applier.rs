@@ -34,7 +34,8 @@ struct Queue {
     ids: Vec<i64>,
     /// The most changes to put into the next transaction.
     size: usize,
-    /// The statement that limits the wait for a lock.
+    /// The SQL statement that sets `lock_timeout` for the transactions that apply this queue's
+    /// changes.
     patience: &'static str,
 }
 
@@ -85,8 +86,9 @@ impl<'a> Applier<'a> {
         }
     }
 
-    /// Applies the queue's first changes in one transaction. After a failure, it halves the next
-    /// transaction, or postpones the change if it was alone.
+    /// Applies the first presence changes of `queue` in one SQL transaction. If that fails, the
+    /// next transaction gets half as many changes. A change that fails in a transaction of its own
+    /// is postponed.
     async fn attempt(&mut self, term: i64, queue: &mut Queue) -> Result<(), String> {
         let count = queue.size.min(queue.ids.len());
         let ids = format!("ARRAY{:?}::bigint[]", &queue.ids[..count]);

@@ -93,8 +93,9 @@ fn is_selected(filter: &Filter, name: &str) -> bool {
     is_in_room && (filter.user.is_none() || filter.is_user(name))
 }
 
-/// Deletes the rows of the offline names, and drops the online names from `names`. It retries while
-/// a row is locked, or a name's leave has not reached the table yet.
+/// Deletes the presence table's rows for those of `names` that are offline in the cluster, and
+/// removes the online ones from the vector `names`. It retries while a row is locked, or while a
+/// name's leave event has not reached the table yet.
 async fn delete(
     host: &impl Host,
     connection: &mut Connection,

@@ -46,8 +46,8 @@ BEGIN
   RETURN rollcall_outbox.advance(rollcall_outbox.hold(own_term, own_number));
 END $$;
 
--- Drops the delivered batch, and returns whether another has replaced it. A batch has whole
--- transactions, or a part of one that is too large for it.
+-- Drops the batch of calls that the relay has delivered, forms the next batch, and returns whether there is one. A
+-- batch holds whole transactions, or a part of one transaction that is too large for a batch.
 CREATE OR REPLACE FUNCTION rollcall_outbox.advance(held rollcall_outbox.batch)
 RETURNS boolean LANGUAGE plpgsql AS $$
 DECLARE

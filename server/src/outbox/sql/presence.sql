@@ -173,10 +173,11 @@ BEGIN
   END IF;
 END $$;
 
--- Lists the changes to apply next. Only a name's oldest change is due, so that triggers see a join
--- and its leave as separate updates. Later changes are set aside until their predecessor is
--- applied, or every round would read the whole backlog of a failing name. The scan starts at
--- "floor" to skip the applied changes that VACUUM must keep while a transaction is open.
+-- Lists the queued changes to apply next to the presence table. Only a username's oldest change is due, so that the
+-- application's triggers see a join and its leave as separate updates. Later changes are set aside until their
+-- predecessor is applied. Otherwise each call would read the whole backlog of a username whose oldest change keeps
+-- failing. The scan starts at the id `floor`, to skip the deleted rows of applied changes, which VACUUM must keep while
+-- a transaction is open.
 CREATE OR REPLACE FUNCTION rollcall_outbox.presence_due(floor bigint) RETURNS json LANGUAGE sql
 SET enable_seqscan = off SET enable_bitmapscan = off SET enable_sort = off SET jit = off SET row_security = off AS $$
   WITH arrived AS MATERIALIZED (
@@ -211,9 +212,9 @@ RETURNS void LANGUAGE sql SET enable_seqscan = off SET jit = off SET row_securit
       SELECT id FROM rollcall_outbox.presence_changes WHERE id = ANY (ids) FOR UPDATE SKIP LOCKED));
 $$;
 
--- Removes from the queue the changes whose presence rows it can lock without waiting, and postpones
--- the others. This happens in the same transaction as the application's triggers, so that each
--- change fires them exactly once.
+-- Takes the changes with these `ids` out of the queue `presence_changes` and returns them. A change is postponed
+-- instead if its row in the presence table cannot be locked without waiting. The removal happens in the same
+-- transaction as the application's triggers, so that each change fires them exactly once.
 CREATE OR REPLACE FUNCTION rollcall_outbox.presence_take(
   own_term bigint, ids bigint[], OUT taken rollcall_outbox.presence_changes[], OUT new_names text[])
 LANGUAGE plpgsql SET enable_seqscan = off SET enable_sort = off SET jit = off SET row_security = off AS $$
@@ -280,7 +281,8 @@ EXCEPTION WHEN query_canceled OR assert_failure OR OTHERS THEN
   RETURN SQLERRM;
 END $$;
 
--- Deletes the offline rows of these names, and returns a name that remains, if any.
+-- Deletes the presence table's rows for those of `names` that are offline and not locked. Returns one of `names` that
+-- still has a row or a queued change, or NULL if none has.
 CREATE OR REPLACE FUNCTION rollcall_outbox.presence_erase(names text[]) RETURNS text LANGUAGE sql AS $$
   DELETE FROM rollcall_outbox.presence WHERE name = ANY (ARRAY(
     SELECT name FROM rollcall_outbox.presence WHERE name = ANY (names) AND NOT online FOR UPDATE SKIP LOCKED));

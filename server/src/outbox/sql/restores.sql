@@ -32,9 +32,10 @@ CREATE OR REPLACE FUNCTION rollcall_outbox.has_seal() RETURNS boolean LANGUAGE s
   SELECT EXISTS (SELECT FROM pg_trigger WHERE tgrelid = 'rollcall_outbox.calls'::regclass AND tgname = 'seal');
 $$;
 
--- Locks the batch as the function `hold` does, and also fails if the table `state` was truncated.
--- After a restore, the relay deletes from the cluster the outbox's keys that this table lacks, so
--- an empty table would make it delete all of them.
+-- Locks the row of the current batch, and fails if another relay has started or the database was restored. Unlike the
+-- function `hold`, it also fails if the table `state`, which has every key's current value, was truncated. After a
+-- restore, the relay deletes from the cluster the outbox's keys that this table lacks, so an empty table would make it
+-- delete all of them.
 CREATE OR REPLACE FUNCTION rollcall_outbox.hold_complete(own_term bigint, own_number bigint)
 RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
@@ -44,10 +45,10 @@ BEGIN
   END IF;
 END $$;
 
--- Detects that this database is behind the cluster, as after a restore. It returns the cut-off, the
--- time of the last batch that the database knows of, or NULL if nothing was lost. A sweep then
--- removes from the cluster what later batches had delivered. `newest_us` is the time of the latest
--- batch that the cluster has seen.
+-- Detects that this database is behind the cluster, as after a restore. It returns the cut-off, the time of the last
+-- batch that the database knows of, or NULL if nothing was lost. The relay then deletes from the cluster the keys and
+-- messages of later batches that this database no longer has (a sweep). `newest_us` is the time of the latest batch
+-- that the cluster has seen.
 --
 -- A batch row without a time was created by the migration or by `repair`. That alone needs no
 -- sweep, as long as the table `state` has its witness, the row that marks the data as complete.

@@ -59,8 +59,8 @@ DO $$ BEGIN
   -- need the space that they free.
   CREATE INDEX refill_order ON rollcall_outbox.state ((deleted_at IS NULL), room, key);
 
-  -- The calls that the server has refused, or that may already have been delivered. They stay for 7
-  -- days.
+  -- The application's calls that the outbox does not deliver, either because the cluster has refused them, or because
+  -- they may already have been delivered before a loss of data. They stay for 7 days.
   CREATE TABLE rollcall_outbox.refused (
     id bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY,
     refused_at timestamptz NOT NULL DEFAULT now(),
@@ -182,7 +182,8 @@ DO $$ BEGIN
     -- Since when the first call in this queue has been waiting.
     since timestamptz NOT NULL,
     retry_at timestamptz NOT NULL,
-    -- Whether the last attempt has failed. The next attempt then releases only one transaction.
+    -- Whether the last attempt to deliver calls from this queue has failed. The next attempt then takes the calls of
+    -- only one transaction from the queue.
     is_blocked boolean NOT NULL,
     PRIMARY KEY (target, scope)
   );

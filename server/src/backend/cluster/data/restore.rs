@@ -38,8 +38,9 @@ pub struct RestoredArchive {
     pub folder: Option<String>,
 }
 
-/// Like [`restore_from`](super::restore_from), and stores the backup's objects at `archive`, or by
-/// default in the data directory. The second result is `None` if no room is archived.
+/// Restores a backup into `data_dir`, like [`restore_from`](super::restore_from). The files that
+/// hold the backup's archived rooms go to `archive`, or by default into the data directory. The
+/// second result describes where those files are, and is `None` if no room is archived.
 ///
 /// # Errors
 /// [`DataError`] says why nothing was restored.
@@ -83,7 +84,8 @@ pub fn restore_with_archive(
     install(&locked, &head, directory, location, uploads, intent)
 }
 
-/// Completes the uploads, and writes the state into the data directory.
+/// Finishes a restore: waits until the backup's archived rooms have been uploaded to the archive,
+/// and then writes the backup's replicated state into the data directory.
 pub(super) fn install(
     locked: &DiskFolder,
     head: &Backup,

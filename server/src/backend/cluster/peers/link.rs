@@ -155,8 +155,9 @@ async fn read(
     }
 }
 
-/// Decodes a WebSocket message. Returns `None` for those that the node does not need: status
-/// reports, unordered messages, pings and pongs.
+/// Decodes a peer's WebSocket message into a replication frame. Returns `None` for the messages
+/// that the replica does not need: status reports, pings, pongs and unordered messages (those that
+/// bypass the replicated log).
 fn decode_message(
     peers: &Peers,
     peer: NodeId,
@@ -202,7 +203,8 @@ fn decode_message(
     }
 }
 
-/// Tells the writer when a status report or a ping is due. Only one ping is in flight at a time.
+/// Wakes the connection's writing half, through `tick`, when a ping or this server's status report
+/// is due. Only one ping is in flight at a time.
 ///
 /// A ping's round trip is measured from the moment that it is due and not from its write, so that
 /// it includes any wait for a blocked socket.

@@ -1,5 +1,5 @@
-//! Carries unordered messages on a peer connection, and tells the peer which rooms and users
-//! (*scopes*) have listeners on this server.
+//! Carries unordered messages, which bypass the replicated log, on a peer connection. It also sends
+//! the peer the rooms and users (*scopes*) that have listeners on this server.
 //!
 //! The peer acknowledges these frames, and at most [`WINDOW_BYTES`] are unacknowledged. A
 //! replication heartbeat therefore never waits behind much more than that in the socket's buffers.
