@@ -214,8 +214,9 @@ fn run(arguments: &[OsString]) -> Result<(), Failure> {
     let runs_servers = match &resolved {
         Ok(invocation) => invocation.cli.command.runs_servers(),
         // The settings are invalid, so guess the command from the arguments. A server must print
-        // the error through the output queues too: a blocked standard error could otherwise keep it
-        // from exiting, and its supervisor would not notice the failure.
+        // even this error through the queues that separate threads write out. A blocked standard
+        // error could otherwise keep it from exiting, and its supervisor would not notice the
+        // failure.
         Err(_) => {
             arguments.iter().any(|word| word == "serve" || word == "gateway" || word == "dev")
         }

@@ -57,7 +57,7 @@ pub(crate) struct Invocation {
     pub(crate) origins: BTreeMap<String, String>,
     /// The configuration file, if there is one.
     pub(crate) file: Option<String>,
-    /// Whether that is [`DEFAULT_FILE`], because no file was named.
+    /// Whether the configuration file is [`DEFAULT_FILE`], because the user has named no other.
     pub(crate) is_default_file: bool,
 }
 
@@ -307,7 +307,8 @@ impl Setting {
             // A variable or the configuration file must not decide what is deleted.
             ("erase", "room" | "nested" | "prefix" | "user" | "state" | "yes") => return None,
             ("erase" | "export", "sent-since") => return None,
-            // These select a view, and are not worth a variable each.
+            // `top --by` and `top --limit` only choose what is displayed, so they get no
+            // environment variable or configuration key.
             ("top", "by" | "limit") => return None,
             // These flags skip a safety check or choose which data is used, as `drain --force` and
             // `restore --before` do. They are read only from the command line, so that a forgotten
@@ -651,7 +652,8 @@ fn nearest<'a>(name: &str, known: impl Iterator<Item = &'a str>) -> Option<&'a s
 
 /// The commands that read a server's or a gateway's settings.
 const SERVER_COMMANDS: [&str; 5] = ["serve", "gateway", "dev", "check-config", "resume"];
-/// The settings that name a TOML file which may read a secret as `env:NAME`.
+/// The settings whose value is the path of a further TOML file. Such a file may take a secret from
+/// an environment variable, by writing `env:NAME`.
 const TABLE_FILES: [&str; 3] = ["auth", "webhooks", "pusher_apps"];
 /// The configuration file that `rollcall init` writes.
 pub(crate) const DEFAULT_FILE: &str = "./rollcall.toml";

@@ -22,12 +22,14 @@ pub(crate) struct Options {
     pub(crate) get_token: Option<Function>,
     pub(crate) lazy: bool,
     pub(crate) heartbeat_interval: Option<Duration>,
-    /// The `Transport` of `js/transport/transport.js`, which `client.js` adds to the options.
+    /// The JavaScript object that opens connections, as a WebSocket or by HTTP polling. It is the
+    /// `Transport` of `js/transport/transport.js`, and `client.js` adds it to the options.
     pub(crate) early_sockets: Option<JsValue>,
     /// The server to which `js/transport/early_join.js` has already opened a socket, and which the
     /// session therefore tries first.
     pub(crate) first_server: Option<String>,
-    /// `inflate` of `js/loading/inflate.js`, if the runtime can decompress.
+    /// The JavaScript function that decompresses a server's messages (`inflate` in
+    /// `js/loading/inflate.js`). `None` if the runtime cannot decompress.
     pub(crate) inflate: Option<Function>,
     /// The function `awaitReaders` of `js/common/turns.js`, which calls back once the application's
     /// readers have had a chance to run.

@@ -64,7 +64,8 @@ pub(crate) struct Core {
     connecting: Option<Connecting>,
     timer: Option<(Instant, Timer)>,
     pub(crate) callbacks: VecDeque<Callback>,
-    /// The subscriptions with a reader that may have to be paused or resumed.
+    /// The subscriptions to check for flow control: a reader may have to be paused because it has
+    /// too many unread events, or resumed because it has caught up.
     unpaced: Table<WatchId, ()>,
     /// Socket events that are held back while the application's readers catch up, or `None` at
     /// other times. See `turns`.

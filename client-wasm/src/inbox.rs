@@ -43,10 +43,11 @@ struct InboxState {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Need {
     Nothing,
-    /// A reader may have to be paused or resumed.
+    /// A reader may have to be paused because it has too many unread events, or resumed because it
+    /// has caught up.
     Pacing,
-    /// The event has filled a buffer, so its reader must get a turn before the next event is
-    /// delivered.
+    /// The event has filled a reader's buffer, so the application must get a chance to read from it
+    /// before the next event is delivered.
     Turn,
 }
 

@@ -65,8 +65,8 @@ impl Watch {
         self.inbox.queue().gaps()
     }
 
-    /// Internal: the last revision before `subscribePair` at which a direct message of the room
-    /// may have been deleted, or 0.
+    /// Internal: the last revision at which a direct message of the room may have been deleted, as
+    /// of the time when `subscribePair` opened this subscription. It is 0 if there is none.
     #[wasm_bindgen(js_name = directDeleted, skip_typescript)]
     pub fn direct_deleted(&self) -> f64 {
         self.direct_deleted.unwrap_or_default().0 as f64

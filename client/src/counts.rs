@@ -57,7 +57,8 @@ pub struct RoomCount {
     /// messages, up to two seconds ago. `None` if the client may not read the room's presence.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub listeners: Option<u64>,
-    /// Whether a server did not report, so that `listeners` may be too low.
+    /// Whether a server did not report its number of listening connections, so that the total in
+    /// `listeners` may be too low.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub listeners_partial: bool,
     /// The revision at which the messages were counted.

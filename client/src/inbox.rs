@@ -118,8 +118,9 @@ impl Inbox {
         fork
     }
 
-    /// Queues an event for the readers that receive their events from `source`. Returns whether one
-    /// of those readers is due a turn, or may have to be paused or resumed.
+    /// Queues an event for the readers that receive their events from `source`. Returns whether the
+    /// I/O task may have to act for one of them: give it time to empty its full buffer, pause it
+    /// for being too slow, or resume it.
     pub(crate) fn push(&self, source: Source, change: WatchEvent) -> bool {
         let mut state = self.lock();
         let mut needs_pacing = false;
@@ -137,7 +138,8 @@ impl Inbox {
         needs_pacing
     }
 
-    /// Waits until the readers that are due a turn have caught up or used up their time.
+    /// Waits until each reader whose buffer has just filled up has caught up, or has used up the
+    /// time that it gets for that (at most `TURN`).
     pub(crate) async fn await_readers(&self) {
         let Some(ends_at) = self.turns_end_at() else { return };
         rt::yield_now().await;

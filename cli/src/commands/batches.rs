@@ -16,7 +16,8 @@ use crate::output::failure::Failure;
 pub(super) enum BatchError {
     /// No line was applied, and the cause may be a single line or the size of the batch.
     Rejected(Failure),
-    /// A repetition would not help, or could apply a line twice.
+    /// The batch's lines must not be sent again, because that would not help or could apply a line
+    /// twice.
     Fatal(Failure),
 }
 

@@ -115,7 +115,8 @@ fn store_variable_error() -> Option<InvalidConfig> {
 
 /// Whether there are broker settings but no log store.
 fn has_unused_broker(file: Option<&str>) -> bool {
-    // Gateway settings cannot be parsed without a store, so supply a placeholder.
+    // Gateway settings cannot be parsed without a log store. So to see the broker settings, parse
+    // them a second time with a placeholder URL as the store.
     configured_gateway(file, None).is_none()
         && configured_gateway(file, Some("etcd://127.0.0.1:2379"))
             .is_some_and(|gateway| *gateway.broker != Broker::default())

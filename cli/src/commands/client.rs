@@ -83,7 +83,7 @@ pub(crate) struct Operator {
     pub(super) roots: Roots,
     pub(super) server: String,
     pub(super) token: Option<String>,
-    /// The connection of the last repeatable request.
+    /// The HTTP connection that the last call of `send_repeatable` used, kept for the next call.
     idle: Arc<Mutex<Option<Connection>>>,
 }
 
@@ -215,7 +215,8 @@ async fn http_request(
     Ok((connection.peer, connection.send(request, path, body).await?))
 }
 
-/// The timeout for a `/healthz` request that only improves a message.
+/// The timeout for a request whose response only improves a printed message, such as the `/healthz`
+/// request that finds out whether a seemingly unreachable server requires TLS.
 pub(super) const HEALTH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Converts an HTTP error response into a failure that quotes its status and its message or plain

@@ -87,7 +87,8 @@ pub(crate) fn passed_flags(matches: &ArgMatches, sets_unordered: bool) -> Vec<Os
     // no longer has, without waiting for a confirmation.
     flags.push("--outbox-follow-resets".into());
     if !sets_unordered {
-        // The example page for unordered cursors needs this rule.
+        // The live cursors example joins the room `unordered-cursors`. This flag makes that room's
+        // transient messages unordered, which is faster.
         flags.push("--default-unordered-prefix=unordered-cursors/".into());
     }
     flags
@@ -424,7 +425,8 @@ async fn supervise(
 /// Waits until all these servers are ready to answer lookups.
 async fn wait_until_ready(roots: &Roots, servers: &[String]) {
     for server in servers {
-        // `/readyz` responds slowly while the server has no leader.
+        // Poll `/readyz` until it succeeds. One request can take a while, because the server
+        // responds slowly while it has no leader.
         while !client::get(roots, server, "/readyz")
             .await
             .is_ok_and(|response| response.status().is_success())

@@ -112,7 +112,8 @@ impl Join {
             }
         };
 
-        // The input can end before its last error is shown.
+        // The loop above can stop at the end of the input while the error for the last input line
+        // is still queued, so show that error now.
         if let Ok(Notice::Error(message)) = notices.try_recv() {
             let _ = screen.show_error(&message);
         }
@@ -129,7 +130,8 @@ impl Join {
 #[derive(Default)]
 struct Tally {
     is_sending: Cell<bool>,
-    /// Failed lines of a script. A user at a terminal sees each error, and can type the line again.
+    /// The number of lines from a script that could not be sent. Lines typed at a terminal are not
+    /// counted, because the user sees each error and can type the line again.
     failed: Cell<u64>,
 }
 

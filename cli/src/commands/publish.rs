@@ -143,8 +143,9 @@ impl Publish {
     }
 }
 
-/// Decides whether the lines of a failed batch may be repeated singly. That is safe after these
-/// three errors, which the client reports only if no earlier attempt can have been applied.
+/// Decides whether the lines of a failed batch may be sent again one by one. That is safe after
+/// `too_large`, `invalid_argument` and `malformed`, because the client library reports these errors
+/// only if no earlier attempt of the batch can have been applied.
 fn batch_error(error: Error) -> BatchError {
     match error.code {
         Code::Refused(ErrorCode::TooLarge | ErrorCode::InvalidArgument | ErrorCode::Malformed) => {

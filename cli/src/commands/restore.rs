@@ -90,7 +90,8 @@ impl Restore {
 
         let intent = self.intent.require()?;
 
-        // A failed restore deletes the objects that it has stored.
+        // Turn a signal into a read error, so that an interrupted restore fails like any other. A
+        // failed restore deletes the data that it has already copied to the archive.
         input.stream = Box::new(Interruptible::new(input.stream)?);
         let restored = data::restore_with_archive(
             &input.name,
@@ -135,7 +136,8 @@ impl Restore {
     }
 }
 
-/// The archive that an argument names, unless it names a file.
+/// Returns the archive location if the argument `path` is a URL or a directory. Returns `None`
+/// otherwise, as for a backup file or `-` (standard input).
 pub(super) fn archive_at(path: &Path) -> Result<Option<ArchiveLocation>, Failure> {
     let text = path.to_string_lossy();
     if text.contains("://") {

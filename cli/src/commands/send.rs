@@ -169,7 +169,8 @@ impl Send {
         signals.unless_interrupted(registering, NOTHING_SENT).await?;
 
         let source = Source::choose(self.data.as_ref(), self.text.as_deref());
-        // The protocol has no atomic batch of a member's messages.
+        // Send one message per request, because the protocol cannot apply several messages of a
+        // room member as one atomic batch.
         let send = async |batch: Vec<Data>| Ok(self.send_one(cluster, &batch[0]).await?);
         send_messages(source, 1, signals, send).await
     }

@@ -124,7 +124,7 @@ pub(crate) struct ServerArgs {
     exit_with_stdin: bool,
 }
 
-/// The settings as a reload finds them.
+/// The settings that a running server has read again after SIGHUP.
 pub(crate) struct Reloaded {
     pub(crate) config: Config,
     pub(crate) log_filter: String,
@@ -241,8 +241,8 @@ impl ServerArgs {
     }
 }
 
-/// Reloads the configuration on each SIGHUP. A file system can hang, and this thread accepts
-/// connections, so a helper thread reads the files.
+/// Reloads the configuration on each SIGHUP. A helper thread reads the files, because a hanging
+/// file system would otherwise block the calling thread, which also accepts connections.
 async fn reload_on_sighup(
     mut hang_ups: Signal,
     reloader: Reloader,

@@ -58,7 +58,8 @@ pub(super) enum Credential {
     Anonymous,
 }
 
-/// How long to start over after temporary failures of all servers.
+/// For how long a request keeps trying the list of servers again after all of them have failed
+/// temporarily.
 #[derive(Clone, Copy)]
 pub(super) enum Retry {
     Never,
@@ -76,7 +77,8 @@ struct Failures {
     /// The errors of the unreachable servers, by position.
     unreachable: BTreeMap<usize, String>,
     may_be_applied: bool,
-    /// The longest pause that a temporary failure of this round requires.
+    /// How long to pause before trying the list of servers again: the longest pause that any
+    /// temporary failure requires in the current pass over that list.
     retry_after: Option<Duration>,
 }
 
@@ -237,7 +239,8 @@ impl Servers {
                 return client::operator(&self.roots, server, None).await;
             }
             if self.args.servers.len() > 1 {
-                // Any status will do, because a proxy may hide this route.
+                // Any HTTP status counts as a sign of a responding server, because a proxy in front
+                // of the server may not forward `/healthz`.
                 client::get(&self.roots, server, "/healthz").await?;
             }
             Ok(keyless.clone())

@@ -255,7 +255,8 @@ fn batch_error(setback: Setback) -> BatchError {
 }
 
 async fn get(api: &mut Api, room: &RoomName, key: &StateKey) -> Result<(), Failure> {
-    // A key sorts before all longer keys that start with it.
+    // List only the first entry whose key starts with `key`. If `key` exists, it is that entry,
+    // because a key sorts before all longer keys that start with it.
     let page = page(api, room, key.as_str(), "", 1).await?;
     match page.entries.first().filter(|entry| entry.key == *key) {
         Some(entry) if api.args.json => output::line(json::text(entry)),

@@ -68,7 +68,8 @@ pub(crate) struct Token {
 }
 
 impl Token {
-    /// `origins` has the settings that come from a variable or the configuration file.
+    /// Runs `rollcall token`. `origins` maps each setting that came from an environment variable or
+    /// the configuration file to the variable or line that set it.
     pub(crate) async fn run(
         self,
         matches: &ArgMatches,

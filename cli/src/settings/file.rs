@@ -220,7 +220,8 @@ fn texts(kind: Kind, value: &DeValue<'_>) -> Result<Vec<String>, &'static str> {
         (Kind::Milliseconds, DeValue::Integer(number)) => {
             Ok(vec![format!("{}ms", decimal(number))])
         }
-        // The flag would read this as seconds, although the key says milliseconds.
+        // In the configuration file, a quoted number without a unit means milliseconds. Append
+        // `ms`, because the flag's parser would read it as seconds.
         (Kind::Milliseconds, DeValue::String(plain)) if plain.parse::<u64>().is_ok() => {
             Ok(vec![format!("{plain}ms")])
         }

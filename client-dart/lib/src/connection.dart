@@ -61,7 +61,8 @@ final class Connection implements TransportListener {
   bool _isWelcomed = false;
   bool _isClosed = false;
 
-  /// Whether the attempt has failed at once without a response, as at a closed port.
+  /// Whether this attempt to connect has failed at once and without a response, as at a closed
+  /// port.
   bool isRefused = false;
 
   /// Whether the gateway has reported that it has lost its log store.

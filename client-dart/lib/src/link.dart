@@ -25,7 +25,7 @@ abstract interface class LinkListener {
 
   void handleProgress();
 
-  /// A connection or an attempt has failed, and the link tries again.
+  /// Called when a connection or an attempt to connect has failed, and the client will try again.
   void handleLoss(RollcallException cause);
 
   /// The link has stopped for good.
@@ -345,8 +345,9 @@ final class Link implements ConnectionListener {
     }
   }
 
-  /// Schedules the next renewal of the token. [age] is set if a server could not process the last
-  /// token. That token is then sent again until it is due for renewal itself.
+  /// Schedules the next renewal of the token. If a server could not process the last token, [age]
+  /// is that token's age. The same token is then sent again, instead of a new one, until it is old
+  /// enough to be renewed itself.
   void _scheduleRenewal(Connection connection, Duration delay, int failures, [Duration? age]) {
     _renewal?.cancel();
     // The minimum delay keeps a callback that returns its cached token from being called in a tight

@@ -89,7 +89,8 @@ final class Servers {
     return urls[random.nextInt(urls.length)];
   }
 
-  /// Makes an [alternative] the current URL.
+  /// Makes [url] the current URL. It is one that [alternative] has picked in the search for a
+  /// gateway that can still reach the log store.
   void choose(Uri url) {
     _urls = {url, ..._urls}.toList();
     _isSpare = false;

@@ -147,7 +147,8 @@ class Attempts:
         self._error = error
         self._is_queued = error.code == "outcome_unknown"
         if reason == "archive_damaged":
-            # An archived object is lost. Nothing was applied, and every server would return the same error.
+            # Room data that the request needs was moved to the archive (disk or object storage), and is lost there. Do
+            # not retry: nothing was applied, and every server would return the same error.
             raise error
         is_uncertain = error.code in UNCERTAIN_CODES or (reason == "partly_applied" and bool(payload["retry"]))
         self.may_be_applied |= is_uncertain and self._call.is_write

@@ -166,7 +166,8 @@ class Path:
         if probe is not None:
             took_s = now - probe.sent_at
             if took_s < self._call_timeout_s:
-                # A longer wait comes from an outage or a sleep, and is no measure of the network's delay.
+                # Record the ping's round trip as the network's delay only if it is shorter than the call timeout. A
+                # longer one comes from an outage, or from the machine having slept.
                 self.round_trips.delay_s = took_s
             if not self.is_silent or took_s < MAX_TIMEOUT_S:
                 self.round_trips.handle_pong(took_s)

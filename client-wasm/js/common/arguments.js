@@ -16,7 +16,8 @@ export function requestToken(getToken, request) {
   if (hasOwnDefault(getToken)) return getToken(undefined);
   // Identity SDKs merge their first argument into their own options, so the properties are not enumerable.
   const given = Object.defineProperty({}, "refresh", { value: request.refresh });
-  // These are getters, so that the session can detect whether the callback reads the lists of rooms.
+  // `refused` and `open` are lists of rooms. They are passed as getters, so that the client can detect whether the
+  // application's `getToken` reads them.
   for (const name of ["refused", "open"]) {
     if (name in request) Object.defineProperty(given, name, { get: () => Reflect.get(request, name) });
   }
@@ -307,7 +308,10 @@ export const TEMPORARY_CODES = [
 ];
 /** @type {Set<string>} */
 const warnings = new Set();
-/** The methods that would delete or overwrite more than intended if they ignored an option that matches `NARROWING`. */
+/**
+ * Matches the methods that would delete or overwrite more than intended if they ignored an unknown option that looks
+ * like a condition or filter. `NARROWING` matches the names of such options.
+ */
 const DESTRUCTIVE = /^(endSession|disconnectUser|deleteMessage|edit)/;
 const NARROWING =
   /^(if|unless|condition|expect|only|except|where|filter|dry|preview|simulate|device.|session|socket|connection)/i;

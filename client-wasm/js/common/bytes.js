@@ -33,7 +33,8 @@ function toBase64(bytes) {
 
   let binary = "";
   for (let at = 0; at < bytes.length; at += CHUNK_BYTES) {
-    // A spread would iterate, which takes several times as long.
+    // `Reflect.apply` passes the bytes as arguments. Spread syntax (`...`) would use an iterator, which takes several
+    // times as long.
     binary += Reflect.apply(String.fromCharCode, undefined, bytes.subarray(at, at + CHUNK_BYTES));
   }
   return btoa(binary);

@@ -175,7 +175,7 @@ export function sortedIndex(list, compare) {
 
 /** The deepest nesting that is copied, which is far more than a server accepts. */
 const MAX_DEPTH = 256;
-/** Ends the walk through a circular value early. */
+/** The nesting depth at which `isPlain` gives up and returns false, so that it stops early on a circular value. */
 const MAX_PLAIN_DEPTH = 16;
 const LONE_SURROGATE = new RegExp("\\p{Cs}", "u");
 /** @param {unknown} value */

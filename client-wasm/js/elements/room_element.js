@@ -10,7 +10,7 @@ import { followSignIn } from "./client.js";
 /** @import { RollcallError } from "rollcall-client" */
 /** @import { Channel } from "./channel.js" */
 
-// Server-side code can import the entry too.
+// `HTMLElement` does not exist when server-side code imports this module, so fall back to `Object`.
 const Base = globalThis.HTMLElement ?? Object;
 
 export class RoomElement extends Base {
@@ -66,7 +66,10 @@ export class RoomElement extends Base {
     this.dispatchEvent(new CustomEvent("rollcall:error", { bubbles: true, detail: { room: this.room, error } }));
   }
 
-  /** Waits until a swap has made all its changes, so that an element that only moves keeps its channel. */
+  /**
+   * Delays the element's update until Turbo or htmx has finished changing the page. An element that is only moved then
+   * keeps its channel (the shared room handle).
+   */
   async #scheduleUpdate() {
     if (this.#isUpdateDue) return;
     this.#isUpdateDue = true;
@@ -94,7 +97,10 @@ export class RoomElement extends Base {
 /** @type {Promise<unknown> | undefined} */
 let pageReady;
 
-/** Until `DOMContentLoaded`, the targets of fragments, Turbo and htmx may be missing. */
+/**
+ * Resolves once the page has loaded. Before `DOMContentLoaded`, Turbo, htmx and the elements that a received HTML
+ * fragment is meant to change may not exist yet.
+ */
 function waitForPage() {
   const timing = /** @type {PerformanceNavigationTiming} */ (performance.getEntriesByType?.("navigation")[0]);
   if (document.readyState === "complete" || timing?.domContentLoadedEventStart > 0) return Promise.resolve();

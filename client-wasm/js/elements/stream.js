@@ -29,8 +29,8 @@ class Stream {
   #channel;
   #room;
   /**
-   * The handle whose messages are applied to the page. Messages of a handle from before the last rendering only
-   * set `#hasChanged`.
+   * The room handle whose messages are applied to the page. If a handle was opened before the server last rendered the
+   * element, its messages are not applied, and only record that the room has changed (`#hasChanged`).
    * @type {Handle | undefined}
    */
   #source;

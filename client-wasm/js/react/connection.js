@@ -88,7 +88,8 @@ export class Connection {
     this.#open();
     return () => {
       this.#listeners.delete(onLoad);
-      // StrictMode and hot reload subscribe again synchronously.
+      // Close the client only a microtask later, because React's StrictMode and hot reload unsubscribe and then
+      // subscribe again synchronously.
       queueMicrotask(() => this.#listeners.size === 0 && this.#close());
     };
   };
@@ -220,7 +221,7 @@ export class Connection {
           this.#retryTimer = setTimeout(() => this.#open(true), jitter(MAX_RETRY_MS));
           if (isRetry) return;
         }
-        // Feeds report the error themselves.
+        // Log the error only if no hook has opened a room, because such hooks report the error themselves.
         if (this.#feeds.size === 0) console.error("rollcall: RollcallProvider could not create its client", error);
       },
     );

@@ -73,7 +73,10 @@ export class Feed {
   #handle;
   /** @type {MessageList | undefined} */
   #list;
-  /** The rooms of a hook that reads several of them. Its source has a `kind`. */
+  /**
+   * The rooms of a hook that reads several rooms at once. It is used only if `#source.kind` is set, which selects what
+   * the hook reads: unread counts, presence or messages.
+   */
   #rooms = new RoomSet({
     since: () => this.#since,
     read: () => this.#next,
@@ -95,7 +98,10 @@ export class Feed {
   #isOpening = false;
   #isClosed = false;
   #isPaused = false;
-  /** Counts the pauses, each of which abandons the attempt in progress. */
+  /**
+   * Counts how often the feed has left its room because its components were hidden. Each such pause abandons any
+   * attempt to join that is in progress.
+   */
   #pauses = 0;
   /** Counts the changes of user that happened while the provider was hidden, for which the client emits no event. */
   #logins = 0;
@@ -108,7 +114,7 @@ export class Feed {
    * @type {Map<string | undefined, { cluster: unknown, revision: number }>}
    */
   #announced = new Map();
-  /** The snapshot of the last notification. */
+  /** The snapshot that was current when the subscribed hooks were last notified. */
   #notified = CONNECTING;
   /** @type {StateGroup | undefined} */
   #group;
@@ -276,7 +282,8 @@ export class Feed {
 
   retry() {
     if (this.#isPaused) return;
-    // Ends the client's pause after a refused or missing token. Another refusal arrives as an event.
+    // After a refused or missing token, the client waits before it requests another. `refreshToken` ends that wait. Its
+    // rejection is ignored, because a further refusal also arrives as a client event.
     if (this.#cause?.code === "unauthenticated") this.#client?.refreshToken().catch(() => {});
     // A hook that only failed to add a room is still connected, so retry just those rooms.
     if (this.#next.status !== "error") return this.#rooms.retry();
@@ -532,7 +539,8 @@ export class Feed {
   }
 
   /**
-   * Publishes the list of one room or of notifications.
+   * Keeps the React snapshot up to date with the handle's list of messages, which are those of one room or a user's
+   * notifications.
    * @param {Room} handle
    */
   #followList(handle) {

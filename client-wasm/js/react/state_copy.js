@@ -350,7 +350,10 @@ function find(entries, key) {
  */
 const positionOf = (entries, key) => sortedIndex(entries, (entry) => compareCodePoints(entry.key, key));
 
-/** Limits the keys in `#written`, because a hook can stay hidden for days while other hooks write new keys. */
+/**
+ * The most keys for which a hidden hook's copy of the state remembers written values (`#written`). A hook can stay
+ * hidden for days while other hooks write new keys.
+ */
 const MAX_WRITTEN_KEYS = 10_000;
 const NO_ENTRIES = copyEntries([]);
 /** @type {StateSnapshot} */

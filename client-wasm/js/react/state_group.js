@@ -83,7 +83,8 @@ export class StateGroup {
     state.optimistic.onChange(({ keys, cause }) => {
       if (!isAttached()) return;
       copy.outdate(keys);
-      // With several copies, `addWrites` shows a write in all of them, so this one is only marked as outdated.
+      // If the room's state has several copies, `addWrites` shows a local write in all of them together. So in that
+      // case, as for any change that is not a local write, only mark this copy as outdated.
       if (cause !== "write" || (commits && this.#copies.size > 1)) return this.#copies.get(copy)?.onOutdated();
       // If this is the room's only copy of the state, update it directly. It need not be compared with other copies,
       // and this code runs for each write of a burst.
@@ -237,7 +238,8 @@ export class StateGroup {
       while (!(await this.#ping())) await pause(RESUME_POLL_MS);
       await drain([...this.#handles.values()]);
     } catch {
-      // The ping failed. The timer of `#holdBack` tries again.
+      // The ping failed, so stop waiting for now. The timer that `#holdBack` sets while copies of the state are waiting
+      // for each other causes another attempt.
       return;
     } finally {
       this.#isFencing = false;

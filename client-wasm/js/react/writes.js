@@ -175,7 +175,8 @@ export class Writes {
     this.#starting = commit;
     commit.start?.(state);
     this.#starting = undefined;
-    // The handle reported no request, so the commit's arguments are invalid.
+    // Starting a valid commit makes the room handle report it at once, which sets `commit.request`. If that is still
+    // unset, the commit's arguments are invalid.
     if (!commit.request) this.#end(commit, "failed");
   }
 

@@ -83,7 +83,7 @@ class DocumentStore {
   #connection;
   #source;
   #options;
-  /** Returns the document for the time before the room is joined. */
+  /** Returns the Yjs document to use until the room is joined: the application's own, a new one, or null. */
   #earlyDoc;
   /** @type {DocOwnership | undefined} Only the application's own document has one. */
   #ownership;
@@ -109,7 +109,10 @@ class DocumentStore {
   /** @type {CommitError | null} */
   #error = null;
   #isHeld = false;
-  /** Whether `#provider` is from before the hook was hidden, and so saves nothing. */
+  /**
+   * Whether the Yjs provider (`#provider`) was kept from before the hook's component was hidden. Such a provider saves
+   * no edits.
+   */
   #isKept = false;
 
   /**
@@ -166,7 +169,8 @@ class DocumentStore {
     this.#isHeld = true;
     const release = this.#connection.hold([toKey(this.#source)], (cause) => {
       if (!this.#isKept) return;
-      // `retry()` can still save the edits, unless the user has lost access.
+      // Keep a document with unsaved edits after an error, because the hook's `retry()` can still save them. The
+      // exception is an error that means that the user has lost access.
       const awaitsRetry = this.isMounted && this.#hasKeptEdits && cause && !DENIALS.includes(cause.code);
       if (!hasValues(this.#feed?.snapshot) && !awaitsRetry) this.#discardAndWait();
       this.#update();

@@ -23,7 +23,10 @@ export class UserList {
     this.#copyUsers = copyUsers;
   }
 
-  /** Returns a copy, because `apply` needs the names and devices unchanged. Only `meta` is shared between reads. */
+  /**
+   * Returns a copy of the user list, so that the application cannot alter the names and devices that `apply` relies on
+   * to update the list. Only the `meta` objects are shared between the copies.
+   */
   read() {
     const { revision } = this.#watch;
     // Copy the users from the module again unless the list is at the watch's revision. That revision is 0 once the

@@ -39,7 +39,10 @@ export class Attempts {
   #isQueued = false;
   #failures = 0;
   #mayBeApplied = false;
-  /** The last error of a server's archive, as a suffix for the message of a timeout. */
+  /**
+   * The last error that a server has reported about its archive storage. It is appended to the error message if the
+   * call times out.
+   */
   #cause = "";
   /** @type {Set<number>} */
   #misdirected = new Set();
@@ -156,14 +159,15 @@ export class Attempts {
       retry_after_ms && { retry_after_ms },
     );
     this.#isQueued = code === "outcome_unknown";
-    // An archived object is lost. Nothing was applied, and every server would return the same error.
+    // Room data that the request needs was moved to the archive (disk or object storage), and is lost there. Do not
+    // retry: nothing was applied, and every server would return the same error.
     if (reason === "archive_damaged") throw this.#error;
     this.#mayBeApplied ||= (UNCERTAIN_CODES.includes(code) || (retry && reason === "partly_applied")) && this.#isWrite;
     if (this.#mayBeApplied && code === this.#call.doneCode) return {};
     // All servers pass writes to the same leader, so another server would not help. The random factor spreads the
     // retries of calls that were refused together.
     if (reason === "write_backlog") this.#wait(now, (retry_after_ms ?? 0) * (1 + Math.random() / 2));
-    // Moving to another server would evade the limit.
+    // After `rate_limited`, wait and retry on the same server, because moving to another would evade the rate limit.
     else if (code === "rate_limited") this.readyAt = now + Math.max(retry_after_ms ?? 0, SHORTEST_DELAY_MS);
     else if (reason === "archive_pending" || reason === "archive_unreachable") {
       this.#waitForArchive(now, reason, retry_after_ms ?? 0);

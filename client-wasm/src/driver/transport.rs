@@ -20,7 +20,7 @@ impl Rollcall {
     }
 
     /// Restarts the timeouts of `connect` and of all calls, `delay_ms` from now. Internal:
-    /// `polling.js` calls it when a fallback makes progress.
+    /// `polling.js` calls it when the fallback from WebSocket to HTTP polling makes progress.
     #[wasm_bindgen(js_name = restartTimeouts, skip_typescript)]
     pub fn restart_timeouts(&self, delay_ms: u32) {
         self.driver.post(move |core, now| {
@@ -32,8 +32,8 @@ impl Rollcall {
         });
     }
 
-    /// Internal: `transport.js` calls this after it has closed a stuck handshake, so that the
-    /// handshakes which waited behind it start again.
+    /// Internal: `transport.js` calls this after it has closed a WebSocket whose handshake was
+    /// stuck. The client then restarts its other handshakes, which had to wait for the stuck one.
     #[wasm_bindgen(js_name = restartHandshakes, skip_typescript)]
     pub fn restart_handshakes(&self) {
         self.driver.post(|core, now| core.session.restart_handshakes(now));

@@ -75,11 +75,14 @@ fn idle_limit(headers: &HeaderMap) -> Duration {
     Duration::from_secs(seconds).saturating_sub(MARGIN).min(MAX_IDLE)
 }
 
-/// Many proxies close an idle connection after 5 s.
+/// How long an idle HTTP connection stays reusable if the server has announced no `Keep-Alive`
+/// timeout. Many proxies close an idle connection after 5 s.
 const DEFAULT_IDLE: Duration = Duration::from_secs(4);
-/// A load balancer may silently drop a connection that is idle for a minute.
+/// The longest that an idle HTTP connection stays reusable, whatever the server has announced. A
+/// load balancer may silently drop a connection that is idle for a minute.
 const MAX_IDLE: Duration = Duration::from_secs(50);
-/// The time for a request to reach the server before that closes the connection.
+/// Subtracted from the server's `Keep-Alive` timeout, so that a request has time to reach the
+/// server before the server closes the idle connection.
 const MARGIN: Duration = Duration::from_secs(1);
 
 #[cfg(test)]

@@ -116,5 +116,6 @@ fn invalid(cause: impl Display) -> Setback {
 
 /// How long one request is repeated.
 const RETRY_TIME: Duration = Duration::from_secs(60);
-/// A server may wait for a leader and for the archive before it responds.
+/// The lower bound on the timeout of an import's request. Before a server responds, it may have to
+/// wait for a leader, and for the storage that holds old messages (the archive).
 const SHORTEST_TIMEOUT: Duration = Duration::from_secs(10);

@@ -150,7 +150,8 @@ pub(super) fn run(args: &Restore, location: &ArchiveLocation) -> Result<(), Fail
     print_next_steps(chosen, newest)
 }
 
-/// What remains to do after a take-over from `chosen`.
+/// Prints what the operator must still do after `--take-over` has restored the backup `chosen` to
+/// replace the original cluster.
 fn print_next_steps(chosen: &Candidate, newest: &Candidate) -> Result<(), Failure> {
     output::line("then repeat the revocations, deletions and erasures since the backup")?;
     if chosen.name() != newest.name() {
@@ -283,7 +284,8 @@ fn instant(unix_ms: u64) -> SystemTime {
     UNIX_EPOCH + Duration::from_millis(unix_ms.min(LAST_DATE_MS))
 }
 
-/// Prints the lost objects, and returns their number.
+/// Checks the archive's objects (files of archived room data) that the backup `loaded` refers to.
+/// Prints those that are missing or corrupt, and returns their number.
 fn verify(source: &Source, loaded: &Loaded, target: Option<&mut Target>) -> Result<usize, Failure> {
     let is_interrupted = Arc::new(AtomicBool::new(false));
     let flag = Arc::clone(&is_interrupted);

@@ -27,8 +27,8 @@ pub(super) struct Api {
 impl Api {
     pub(super) fn new(args: ClientArgs) -> Self {
         let total = args.timeout_ms.0.min(MAX_RETRYING);
-        // Each attempt gets an equal share, so that a hung server leaves time to try the others
-        // again.
+        // Divide the total timeout by the number of servers to get the time for one attempt, so
+        // that a hung server leaves time to try the others again.
         let share = (total / args.servers.len() as u32).max(MIN_ATTEMPT).min(total);
         let servers = Servers::new(&args)
             .credential(Credential::Anonymous)

@@ -18,7 +18,8 @@ use crate::output::counted;
 use crate::output::escape::Escaped;
 use crate::settings::flags::ClientArgs;
 
-/// The archive as one server reports it, with the access of all servers.
+/// The archive's status as one server reports it, together with whether each server of the cluster
+/// can reach the archive.
 #[derive(Serialize)]
 pub(super) struct Archive {
     folder: Option<String>,

@@ -75,7 +75,8 @@ struct OldFolder {
     backup_at_ms: Option<u64>,
     written_after_backup: Option<bool>,
     has_backups: bool,
-    /// Whether the cluster lacks a backup that restores without this folder.
+    /// Whether a restore could still need this old archive folder, because the cluster has no
+    /// backup yet that is independent of the earlier folders.
     awaits_backup: bool,
     #[serde(skip_deserializing)]
     deletable: bool,
