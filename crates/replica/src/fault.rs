@@ -29,11 +29,11 @@ pub enum Fault {
     /// Injected bug: exactly half of the servers can elect a leader if that half includes the
     /// leader of the newest epoch whose log one of them holds. Votes for later epochs are ignored.
     TieByEstablished,
-    /// Injected bug: a server stores only the highest epoch that it has voted in, instead of all
-    /// epochs whose election is unresolved.
+    /// Injected bug: a server stores only the highest epoch in which it has voted. It should store
+    /// every epoch in which it has voted and whose election is still unresolved.
     HighestPromiseOnly,
-    /// Injected bug: after a follower's connection ends, the leader still relies on the log entries
-    /// that the follower received on it, when granting that follower a lease to answer reads.
+    /// Injected bug: the leader grants a follower a lease to answer reads, relying on log entries
+    /// that the follower received over an earlier connection that has since ended.
     ReceiptOutlivesLink,
     /// Injected bug: a server applies a commit index from any epoch to its current log.
     CommitOfOtherEpoch,
@@ -76,7 +76,8 @@ pub enum Fault {
     GrantBeyondLease,
     /// Injected bug: a new leader commits while leases from earlier epochs may still be valid.
     NoWaitForOldLeases,
-    /// Injected bug: a commit does not wait for followers that hold a read lease.
+    /// Injected bug: the leader commits a log entry before every follower with a lease to answer
+    /// reads has received it.
     NoWaitForLeaseHolders,
     /// Injected bug: a new server counts toward the quorum that commits the very log entry that
     /// admits it as a voter.
@@ -129,7 +130,8 @@ pub enum Fault {
     VoteWithoutLog,
     /// Injected bug: a removed server still counts toward a quorum.
     RemovedCounts,
-    /// Injected bug: a server's retry of a call is applied again.
+    /// Injected bug: when a server retries a write that belongs to no session (a call), the write
+    /// is applied a second time.
     CallAppliedTwice,
     /// Injected bug: an idempotency key is not recorded.
     KeyForgotten,
@@ -154,8 +156,7 @@ pub enum Fault {
     GapOfOtherRoom,
     /// Injected bug: the bytes of a commit's conditions do not count toward rate limits.
     ConditionsUncharged,
-    /// Injected bug: rate limits count every ten state changes of a commit as one event, instead of
-    /// ten.
+    /// Injected bug: rate limits count only a tenth of a commit's state changes, rounded up.
     ChangesUncharged,
     /// Injected bug: a room state transaction that is refused because of an append keeps its
     /// earlier changes.
@@ -178,16 +179,19 @@ pub enum Fault {
     /// Injected bug: when a server's history of recent changes is full, it evicts the oldest change
     /// of any room, instead of one from the room with the most older data.
     HistoryEvictsOldest,
-    /// Injected bug: one subject may fill a whole state budget.
+    /// Injected bug: one token subject may fill a whole memory budget for room state, instead of
+    /// only its share.
     NoStateShares,
     /// Injected bug: an increment makes its entry permanent.
     IncrementDropsLifetime,
     /// Injected bug: a commit that is retried with the same idempotency key gets a result without
     /// the new values of the entries that it incremented.
     KeyForgetsValues,
-    /// Injected bug: a read of archived state fetches no object, and finds an empty room.
+    /// Injected bug: a read of a room's archived state does not fetch that state from the archive,
+    /// and so finds the room empty.
     StubReadsAsEmpty,
-    /// Injected bug: a commit's conditions are checked without loading their rooms.
+    /// Injected bug: a commit's conditions on archived state are checked without first loading that
+    /// state into memory.
     ConditionIgnoresStub,
     /// Injected bug: a subscription resumes although it missed archived messages.
     ArchivedGapUnreported,
@@ -216,7 +220,8 @@ pub enum Fault {
     LoadAbandoned,
     /// Injected bug: the archiver's sweeps never delete unreferenced objects.
     OrphanKept,
-    /// Injected bug: sweeps continue during a backup.
+    /// Injected bug: the archiver keeps deleting unreferenced objects from the archive's storage
+    /// (sweeping) while a backup is being taken.
     SweepDuringBackup,
     /// Injected bug: a sweep deletes objects that the newest periodic backup names.
     SweepBeforeBackup,
@@ -239,7 +244,8 @@ pub enum Fault {
     /// Injected bug: the leader lowers a limit of archived rooms as its own configuration demands,
     /// although the other servers' configurations do not agree.
     LeaderLowersAlone,
-    /// Injected bug: a lower limit of archived rooms applies without its delay.
+    /// Injected bug: when the configuration lowers a limit of rooms with an archive, the lower
+    /// limit applies at once, instead of after the delay that should follow its announcement.
     ReductionWithoutDelay,
     /// Injected bug: after the wall clocks have jumped forward, and until the cluster accepts the
     /// jump, new data is dated by the time from before the jump. It could then expire as soon as
@@ -257,7 +263,8 @@ pub enum Fault {
     /// Injected bug: a new archiver deletes objects without first waiting to detect whether its
     /// cluster is a copy of another that still uses the same folder.
     CopyDeletesEarly,
-    /// Injected bug: reads skip a room's second segment.
+    /// Injected bug: reads of a room's history skip the second of the archived objects (segments)
+    /// that hold its older messages.
     SegmentSkipped,
     /// Injected bug: reads of archived messages ignore the later edits and deletions (patches) that
     /// memory holds for them.
@@ -279,7 +286,8 @@ pub enum Fault {
     /// Injected bug: the in-memory edit (patch) of an archived message stays after the message is
     /// evicted.
     PatchOutlivesEviction,
-    /// Injected bug: a segment is dropped once its oldest message has expired.
+    /// Injected bug: an archived object with several messages (a segment) is dropped as soon as its
+    /// oldest message has expired, although the newer ones have not.
     DroppedEarly,
     /// Injected bug: whenever the archiver moves a room's messages to the archive, it rewrites all
     /// of the room's archived message objects.

@@ -71,7 +71,8 @@ impl Directory {
         iat: Option<u64>,
     ) -> bool {
         let Principal::Subject(subject) = principal else { return false };
-        // In format 4, only a join stores the token's `iat` claim, in a field of its own.
+        // In log format 4, a session's writes do not store the token's `iat` claim, except for a
+        // join, which has a field of its own for it. Fall back to that field.
         let iat =
             if let Write::Connect { issued_at_s, .. } = write { iat.or(*issued_at_s) } else { iat };
         iat.is_some()
@@ -121,8 +122,9 @@ impl Directory {
         self.expire_state(now_ms, effects);
     }
 
-    /// Applies a call at most once. A retry gets the stored result, or `None` if it is too old to
-    /// deduplicate (R45).
+    /// Applies a call (a write outside any session) at most once. A retry gets the stored result of
+    /// the first attempt. If that result may have been evicted, the retry is ignored and `None` is
+    /// returned (R45 of docs/internals/replication.md).
     pub(super) fn call(
         &mut self,
         submitted: Submitted,

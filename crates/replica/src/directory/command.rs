@@ -81,9 +81,11 @@ pub enum Command {
         request: RequestId,
         /// The operation to apply.
         write: Write,
-        /// The `iat` of the JWT that authorized the write, or 0 if the claim is missing. With the
-        /// session's owner, who is the token's subject, it decides whether the token is revoked
-        /// (R47). `None` for a credential that cannot be revoked.
+        /// The `iat` claim of the JWT that authorized the write, or 0 if the claim is missing. It
+        /// is `None` for a credential that cannot be revoked.
+        ///
+        /// The write is refused if an earlier log entry revoked the tokens that the session's owner
+        /// (the token's subject) was issued at that time (R47).
         #[serde(with = "Since::<5>")]
         issued_at_s: Option<u64>,
     },
@@ -117,7 +119,8 @@ pub enum Command {
     /// Changes which servers are members of the cluster. This is the last log entry that the old
     /// members replicate under their member list (R40).
     Members(Members),
-    /// A write outside any session (R45).
+    /// A write that a server makes outside any client session. The server may submit it several
+    /// times, but it is applied at most once (R45).
     Call(#[serde(with = "OnlySince::<4>")] Box<Submitted>),
     /// Drops the idempotency keys, revocations, webhook endpoints and state entries that expired by
     /// this time, in Unix milliseconds.
@@ -134,8 +137,9 @@ pub enum Command {
     /// `Trim` goes through messages from the oldest, and stops at the first unexpired one. If a
     /// wrong clock dated that message far in the future, expired messages remain behind it.
     TrimAfter(#[serde(with = "OnlySince::<8>")] Overdue),
-    /// Records the room rules that servers have in their configurations, or sets the cluster's
-    /// effective rules, which are derived from those. It supersedes [`Command::Rules`].
+    /// Records the room rules (limits and permissions by room prefix) that servers have in their
+    /// configuration files, or sets the rules that the cluster enforces, which are derived from the
+    /// recorded ones. It supersedes [`Command::Rules`].
     Configure(#[serde(with = "OnlySince::<8>")] Box<RuleStep>),
 }
 
@@ -229,7 +233,8 @@ pub enum Write {
         /// An earlier request of the same session that must be processed before this write.
         after: Option<RequestId>,
     },
-    /// Deletes a message on behalf of its own sender ([`Editor::Author`]).
+    /// Deletes a message on behalf of its sender. The session must be registered under the username
+    /// that sent the message.
     DeleteOwn {
         /// The room that contains the message.
         #[serde(with = "OnlySince::<5>")]
@@ -237,7 +242,8 @@ pub enum Write {
         /// The revision of the message.
         revision: Revision,
         /// The username that sent the message, or `None` if the server that received the request
-        /// found no such message. See [`Editor::Author`].
+        /// found no such message. The write is still submitted then, because it may be the retry of
+        /// a deletion that succeeded.
         author: Option<Username>,
     },
     /// Deletes a message that was published to a token subject.
@@ -271,8 +277,8 @@ pub enum Write {
     },
 }
 
-/// The stored and wire encoding of [`Presence`]. Add new fields at the end, marked with the format
-/// that introduces them.
+/// The encoding of a registration's [`Presence`] on disk and between servers. Add new fields at the
+/// end, each marked with the number of the log format that introduces it.
 #[derive(Serialize, Deserialize)]
 #[serde(remote = "Presence")]
 struct PresenceFields {
@@ -374,7 +380,7 @@ pub enum Opened {
     Full,
 }
 
-/// The result of a [`Command::Write`].
+/// The result of applying a client session's write ([`Command::Write`]).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Written {
     /// The write was applied, by this attempt or an earlier one.
@@ -437,9 +443,9 @@ pub enum Applied {
         kind: RequestKind,
         /// The reason for the refusal.
         refusal: Refusal,
-        /// The username and device of a refused join or leave. If one of the session's earlier
-        /// requests for the same username and device arrives after this refusal, it is rejected as
-        /// stale.
+        /// The username and device of a refused join or leave. They are stored to keep the
+        /// session's requests in order: if an earlier request for the same username and device
+        /// arrives after this refusal, that request is rejected as stale.
         #[serde(with = "Since::<4>")]
         registration: Option<(Username, Device)>,
     },
@@ -572,8 +578,8 @@ pub enum Refusal {
     NotOwner,
     /// There is no such registration.
     NotFound,
-    /// The message's author may not edit it, because a client with the `publish` permission has
-    /// locked it. This result exists from log format 6 on.
+    /// The message is locked against edits by its author. A client with the `publish` permission,
+    /// such as a back end, has set the lock. This result exists from log format 6 on.
     Locked,
     /// The message has no space for another reaction. Only log format 7 has this result; later
     /// formats return `ReactionLimit`.

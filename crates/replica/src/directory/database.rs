@@ -179,8 +179,8 @@ impl Database {
             || self.changed_archive(earlier)
     }
 
-    /// Whether anything that the archiver reads has changed since the clone `earlier` in a way that
-    /// takes no revision, such as a room moving to or from the archive.
+    /// Whether data that the archiver reads has changed since the clone `earlier` without advancing
+    /// the cluster's revision, as when a room moves to or from the archive.
     #[must_use]
     pub fn changed_archive(&self, earlier: &Self) -> bool {
         self.archive.head.steps != earlier.archive.head.steps
@@ -195,8 +195,9 @@ impl Database {
         [self.state.transition.is_some(), self.messages.is_applying_rules() || self.is_recounting()]
     }
 
-    /// Whether the room rules, the log format, the purpose of a restore, the reserved prefixes or
-    /// the token revocations differ from those of the clone `earlier`.
+    /// Whether any of these differ from the clone `earlier`: the room rules, the log format, the
+    /// reason for a restore from backup (rehearsal or takeover), the username prefixes reserved for
+    /// protocol adapters, or the token revocations.
     #[must_use]
     pub fn changed_settings(&self, earlier: &Self) -> bool {
         !self.rules().is_clone_of(earlier.rules())

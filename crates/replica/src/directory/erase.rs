@@ -43,7 +43,8 @@ impl RoomContents {
 }
 
 impl Database {
-    /// Counts a room's items without reading an object.
+    /// Counts a room's messages and state entries, including archived ones, without fetching
+    /// anything from the archive's storage.
     #[must_use]
     pub fn room_contents(&self, room: &RoomKey) -> RoomContents {
         RoomContents {
@@ -79,8 +80,9 @@ impl Directory {
         sessions.chain(record).map(Call::ForgetSessions).collect()
     }
 
-    /// The number of sessions that match `names` or `subject`, but that
-    /// [`Directory::forget_sessions`] does not drop because they have not ended.
+    /// The number of live sessions that belong to `subject`, or that mention a username for which
+    /// `names` returns true. An erasure cannot remove them, because [`Directory::forget_sessions`]
+    /// drops only ended sessions.
     pub fn live_sessions_naming(
         &self,
         names: impl Fn(&Username) -> bool,

@@ -170,8 +170,9 @@ impl Database {
                 let bytes = reaction.key.as_str().len() + reaction.by.as_str().len();
                 self.history_growth(&reaction.room, bytes)
             }
-            // `Operation::Import` does not carry the batch's size. Every import adds data, so
-            // report a nominal amount above 0.
+            // `Operation::Import` does not carry the size of the imported batch. Every import adds
+            // data, so the estimate must not be 0. Use the fixed overhead of one message as a
+            // nominal size.
             Operation::Import => StoredMessage::FIXED_BYTES,
             Operation::React { .. }
             | Operation::Connect { .. }
@@ -217,6 +218,6 @@ impl Database {
 /// of each write result that the session stores.
 const SESSION_BYTES: usize = 400;
 const RESULT_BYTES: usize = 160;
-/// The most sessions that are forgotten at once. Listing this many takes a few milliseconds of the
-/// caller's thread.
+/// The most ended sessions that are dropped at once to free memory. Listing this many takes a few
+/// milliseconds of the caller's thread.
 const FORGOTTEN_AT_ONCE: usize = 10_000;

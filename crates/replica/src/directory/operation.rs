@@ -89,8 +89,9 @@ pub enum Operation<'a> {
 pub enum Actor<'a> {
     /// A client with the `publish` permission.
     Publisher,
-    /// A room member, with the username under which it acts. The name is `None` if the server that
-    /// received the request did not find the message, and so its author; see [`Editor::Author`].
+    /// A room member, with the username under which it acts. For an edit or deletion, that is the
+    /// message's author. The name is `None` if the server that received the request did not find
+    /// the message, and so could not determine the author.
     Member(Option<&'a Username>),
 }
 
@@ -171,7 +172,8 @@ impl Call {
     /// The operation that this call stores.
     #[must_use]
     pub fn operation(&self) -> Operation<'_> {
-        // Only a session can act as a member, and a call has none.
+        // A call is a write outside any session. Only a session can be a room member, so a call
+        // always acts with the `publish` permission.
         let actor = Actor::Publisher;
 
         match self {

@@ -27,8 +27,8 @@ pub struct OutboxRecord {
     /// microseconds. A database whose latest batch is earlier has lost writes that the cluster has
     /// applied.
     pub newest_us: u64,
-    /// Whether the keys that the outbox wrote before log format 10 have since been marked as
-    /// written by it.
+    /// Whether the outbox has finished flagging the state keys that it wrote before log format 10.
+    /// That format introduced the flag that identifies a key as written by the outbox.
     pub has_marked_keys: bool,
 }
 

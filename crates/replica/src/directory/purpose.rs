@@ -46,8 +46,9 @@ impl Directory {
         self.database.format = self.format().max(FORMAT_10);
         self.database.purpose = Some(purpose);
 
-        // A rehearsal calls no webhook. Its backlogs would fill up, and then block erasures and
-        // imports, so they are dropped.
+        // A cluster that is restored as a test (a rehearsal) calls no webhook. Its queues of
+        // undelivered events would fill up, and then block erasures and imports, so drop the
+        // endpoints and their queues.
         if purpose == Purpose::Rehearsal {
             self.database.webhooks = Webhooks::default();
         }

@@ -48,11 +48,11 @@ impl Directory {
         })
     }
 
-    /// The bound below which a session's number may stem from the original cluster, whose backup
-    /// this cluster was restored from. It is 0 if this cluster was not restored.
+    /// The session number below which a session may have been opened in the original cluster, whose
+    /// backup this cluster was restored from. It is 0 if this cluster was not restored.
     ///
-    /// Until the cluster's initial state is complete, any session may stem from there, so the
-    /// result is the largest possible number.
+    /// Until this cluster's initial state is complete, any session may come from the original
+    /// cluster, so the result is the largest possible number.
     #[must_use]
     pub const fn former_sessions_below(&self) -> SessionNumber {
         if self.first.0 == 0 || self.loading.is_some() {

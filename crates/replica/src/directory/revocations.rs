@@ -35,8 +35,9 @@ pub(super) struct Revocation {
     /// Its type is `Generation`, which is also the log position at which a session was opened.
     /// Comparing the two shows whether a session is older than the revocation.
     pub(super) revoked_at: Generation,
-    /// All of the subject's tokens are refused until this time, which is 0 without a block. If the
-    /// subject is only blocked, the other fields are 0.
+    /// The end of the subject's block, in Unix milliseconds, or 0 if it has none. Until then, all
+    /// of its tokens are refused, whenever they were issued. If the subject is blocked but has no
+    /// revocation, the other fields of this struct are 0.
     #[serde(with = "Since::<9>")]
     pub(super) blocked_until_ms: u64,
 }

@@ -73,8 +73,9 @@ pub struct Rule {
     /// `archive_bytes`. This applies to the rules that the replicated log stores.
     #[serde(with = "Since::<8>")]
     pub inherits_archive: bool,
-    /// If set, members may react with any emoji, besides the reactions in `members_react`. They may
-    /// not add a new emoji to a message that already has this many different reactions.
+    /// If set, members may react with any emoji, besides those in the rule's list of allowed
+    /// reactions (`members_react`). The value is a limit: members may not add a new emoji to a
+    /// message that already has this many different reactions.
     #[serde(with = "Since::<8>")]
     pub members_react_emoji: Option<u8>,
 }
@@ -106,7 +107,8 @@ impl Rules {
     pub const MAX: usize = 64;
 
     /// Combines the top-level settings with room rules, which must have different prefixes. A rule
-    /// with `archive_bytes` gets budgets of its own, by default as large as the top-level ones.
+    /// with an archive (`archive_bytes`) gets memory budgets of its own for messages and state, by
+    /// default as large as the top-level ones.
     #[must_use]
     pub fn new(top: Rule, mut rules: Vec<Rule>) -> Self {
         for rule in rules.iter_mut().filter(|rule| rule.is_archived()) {
@@ -117,7 +119,8 @@ impl Rules {
         Self(Arc::new(Content { top, rules, delay_ms: 0 }))
     }
 
-    /// These rules with another [`Self::delay_ms`].
+    /// Sets the delay in milliseconds between announcing that a limit of rooms with an archive will
+    /// be lowered, and applying the lower limit.
     #[must_use]
     pub fn with_delay_ms(mut self, delay_ms: u64) -> Self {
         if delay_ms != self.delay_ms() {
@@ -256,7 +259,7 @@ impl<'de> Deserialize<'de> for Rules {
 }
 
 impl Rule {
-    /// The maximum number of keys in `members_react`.
+    /// The maximum number of reactions that a room rule may list as allowed (`members_react`).
     pub const REACTION_KEYS: usize = 64;
     /// The default byte limit for one room's state.
     pub const ROOM_STATE_BYTES: usize = 8 << 20;

@@ -55,7 +55,8 @@ enum Source {
 pub struct Batch {
     /// The room or subject that has the items.
     pub place: Place,
-    /// The object that holds the items, unless they are in memory.
+    /// The object in the archive's storage from which the items were read, or `None` if they were
+    /// in memory.
     pub object: Option<Archived>,
     /// The selected state entries, sorted by key, or the selected messages and reactions, sorted by
     /// the message's revision. The list may be empty.
@@ -91,7 +92,7 @@ pub enum Item {
 pub struct Entry {
     /// The entry with its lifetime.
     pub entry: StateEntry,
-    /// The subject whose share of the budget includes the entry.
+    /// The token subject whose share of the memory budget for state this entry counts against.
     pub subject: Option<Subject>,
 }
 
@@ -172,7 +173,8 @@ impl Database {
         used.map(|room| RoomKey::new(&room.key))
     }
 
-    /// The number of items that a scan examines. This reads no object.
+    /// The number of messages and state entries that a scan with this filter examines. Counting
+    /// them fetches nothing from the archive's storage.
     #[must_use]
     pub fn scan_size(&self, filter: &Filter) -> usize {
         self.scan(filter).map(|part| part.source.items()).sum()

@@ -54,8 +54,8 @@ pub(crate) struct Replacement {
     /// later change.
     pub(crate) as_of: Revision,
     pub(crate) limits: Limits,
-    /// The revision ranges of the public and of the direct messages that were left out of the new
-    /// segments, because they exceed `limits`.
+    /// The revision ranges of the public and of the direct messages that were left out of the newly
+    /// uploaded objects, because they exceed the retention limits in the field `limits`.
     pub(crate) evicted: Ranges,
     pub(crate) new: Vec<Stub>,
 }
@@ -120,8 +120,8 @@ impl Segments {
         self.iter().rposition(|stub| stub.id == id)
     }
 
-    /// The position of the oldest segment that has a message of `timeline` after `revision`, or
-    /// else the length.
+    /// The position of the room's oldest segment (archived message object) that has a message of
+    /// `timeline` (public or direct) after `revision`. If none has, returns the number of segments.
     pub(crate) fn first_after(&self, timeline: Timeline, revision: Revision) -> usize {
         let span = |at: usize| self[at].spans[timeline];
         let mut found = self.len();
@@ -167,7 +167,8 @@ impl Segments {
         earlier.rfind(|it| it.items > 0).unwrap_or_default().last.next()
     }
 
-    /// Replaces the stubs in `range`, and returns them.
+    /// Replaces the records (stubs) of the archived message objects at the positions `range` by
+    /// `new`, and returns the removed records.
     pub(super) fn splice(&mut self, range: Range<usize>, new: &[Arc<Stub>]) -> Vec<Arc<Stub>> {
         let was_exact = cfg!(debug_assertions) && self.has_exact_totals() == Some(true);
         let mut list = match std::mem::take(self) {

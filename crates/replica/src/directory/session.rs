@@ -64,7 +64,8 @@ impl Session {
     }
 }
 
-/// The results of the last [`limits::WINDOW`] writes (R23).
+/// The results of a session's last [`limits::WINDOW`] writes. A retry gets the stored result
+/// instead of being applied again (R23).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Results {
     /// The results, sorted by request id. They include the highest id ever applied.

@@ -55,8 +55,9 @@ enum Place {
 }
 
 impl Place {
-    /// By how many bytes the encoding of this position exceeds `CURSOR_BYTES`, the space per cursor
-    /// that a chunk's fixed overhead ([`PIECE_BYTES`]) includes.
+    /// The extra bytes that a snapshot chunk needs to encode this position as a cursor. A chunk's
+    /// fixed overhead ([`PIECE_BYTES`]) already includes `CURSOR_BYTES` for each cursor, so only
+    /// the bytes beyond that count.
     fn excess_bytes(&self) -> usize {
         encoded_bytes(self).saturating_sub(CURSOR_BYTES)
     }
@@ -93,12 +94,13 @@ pub struct Fingerprint {
 }
 
 impl Piece {
-    /// The archived objects that this chunk names.
+    /// The names of the objects in the archive's storage that this snapshot chunk refers to.
     pub fn objects(&self) -> impl Iterator<Item = ObjectId> {
         self.fingerprints().map(|object| object.id)
     }
 
-    /// What identifies the bytes of each archived object that this chunk names.
+    /// The name, size and checksum of each object in the archive's storage that this snapshot chunk
+    /// refers to.
     pub fn fingerprints(&self) -> impl Iterator<Item = Fingerprint> {
         self.items.iter().filter_map(|item| match item {
             Item::Record(Record::Stub(_, stub, _)) => {

@@ -89,7 +89,7 @@ struct Entry {
     revision: Revision,
     expires_at_ms: Option<u64>,
     owner: Option<Arc<Owner>>,
-    /// The subject whose share of the budget includes the entry.
+    /// The token subject whose share of the memory budget for state this entry counts against.
     subject: Option<Subject>,
     /// Whether the entry was last set by the outbox, which relays writes from a PostgreSQL
     /// database. If that database is restored to an earlier state, only such entries may have to be
@@ -216,7 +216,8 @@ impl RoomStates {
         self.select(room, prefix, after).map(|(id, entry)| entry.with_lifetime(&id.key))
     }
 
-    /// The keys of the first `limit` of [`RoomStates::entries`].
+    /// The first `limit` keys that [`RoomStates::entries`] would list for a room, without their
+    /// values.
     #[must_use]
     pub fn keys(
         &self,
@@ -300,8 +301,8 @@ impl RoomStates {
         }
     }
 
-    /// Like [`RoomStates::put`], but does not update the bytes that each token subject holds.
-    /// Returns the previous entry.
+    /// Inserts, replaces or removes a state entry, and returns the previous one. Unlike
+    /// [`RoomStates::put`], it does not update the count of bytes that each token subject holds.
     fn replace(
         &mut self,
         id: &EntryId,

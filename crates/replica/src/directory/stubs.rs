@@ -39,7 +39,7 @@ pub struct ObjectId {
 pub enum Kind {
     /// The whole state of a room.
     State,
-    /// A segment of a room's older messages, including direct ones.
+    /// A part (segment) of a room's older messages, including direct ones.
     Messages,
 }
 
@@ -65,8 +65,8 @@ pub(crate) struct Stub {
     pub(crate) id: ObjectId,
     /// The CRC-32 of the stored bytes.
     pub(crate) checksum: u32,
-    /// The length of the stored bytes. Earlier releases wrote it as 64 bits, which have the same
-    /// encoding.
+    /// The size of the stored object in bytes. Earlier releases declared this field as a 64-bit
+    /// integer. That is compatible, because the same value has the same encoding in both types.
     pub(crate) size: u32,
     /// The totals of the object's public messages and of its direct messages, not counting messages
     /// that are in memory.
@@ -223,7 +223,8 @@ impl ObjectId {
         self.number <= u32::MAX as u64
     }
 
-    /// The same name in another folder.
+    /// The id that a copy of this archived object has in `folder`, another cluster incarnation's
+    /// folder in the archive's storage.
     #[must_use]
     pub const fn in_folder(self, folder: Folder) -> Self {
         Self { folder, ..self }
@@ -297,8 +298,8 @@ impl Key {
 }
 
 impl Archived {
-    /// Whether the object may hold a key that the outbox wrote, or a message that the outbox
-    /// relayed in a batch after `batch_us`.
+    /// Whether this archived object may hold data that the outbox relayed from PostgreSQL: any
+    /// state key that it wrote, or a message from a batch that it took after the time `batch_us`.
     pub(super) fn has_marks_after(&self, batch_us: u64) -> bool {
         match self.kind {
             Kind::State => self.stub.marks > 0,
@@ -341,7 +342,7 @@ impl Stub {
         self.items() == 0
     }
 
-    /// Whether a public message with this revision would be in the object.
+    /// Whether `revision` lies within the range of public messages that this archived object holds.
     pub(super) fn covers(&self, revision: Revision) -> bool {
         (self.first..=self.spans[Public].last).contains(&revision) && self.spans[Public].items > 0
     }

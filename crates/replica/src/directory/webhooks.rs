@@ -251,10 +251,11 @@ impl Directory {
         self
     }
 
-    /// Drops the data that the log format `format` is too old to store.
+    /// Prepares a backup for a restore by dropping the data that the log format `format` is too old
+    /// to store.
     ///
-    /// That can be the times of undelivered webhook events, their original cluster's id from
-    /// [`Self::taken_from`], and the backup times from [`Self::taken_at`].
+    /// That can be the times of undelivered webhook events, the id of the cluster in which those
+    /// events arose ([`Self::taken_from`]), and the times of backups ([`Self::taken_at`]).
     #[must_use]
     pub fn limited_to(mut self, format: Format) -> Self {
         self.database.archive.limit_to(format);

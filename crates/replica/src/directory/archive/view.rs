@@ -112,8 +112,9 @@ impl<'a> View<'a> {
         self.0.messages().has_abandoned_patch(room.history(), now_ms)
     }
 
-    /// The rooms whose archived messages should be rewritten now to include their *patches*
-    /// (changed versions in memory), because patches take over an eighth of the budget.
+    /// The rooms whose archived messages should be rewritten now to include their *patches* (edited
+    /// or deleted versions kept in memory), because patches fill more than an eighth of the memory
+    /// budget for those rooms' messages.
     pub(crate) fn crowded_by_patches(self) -> impl Iterator<Item = &'a RoomKey> {
         self.0.messages().crowded_by_patches()
     }

@@ -40,11 +40,13 @@ pub struct Blocked {
 pub enum Obstacle {
     /// The write needs data that must be loaded first.
     Stub,
-    /// The room's `state_bytes` has no space until more state is archived.
+    /// The room's memory budget for state (`state_bytes`) has no space for the write until more
+    /// state has moved to the archive.
     StateBudget,
-    /// The room's `message_bytes` has no space until more messages are archived.
+    /// The room's memory budget for messages (`message_bytes`) has no space for the write until
+    /// more messages have moved to the archive.
     MessageBudget,
-    /// The room's `archive_bytes` is used up.
+    /// The size limit for archived data that applies to the room (`archive_bytes`) is used up.
     ArchiveBytes,
     /// The state of the commit's token subject already counts for more of the archive's size limit,
     /// `archive_bytes`, than is still free.
@@ -52,11 +54,11 @@ pub enum Obstacle {
     /// The commit needs a room to be loaded from the archive, and its rooms together exceed half of
     /// their `state_bytes` budget.
     LoadBytes,
-    /// The room's state does not fit into `state_bytes`, and without `archive_bytes` nothing will
-    /// make space.
+    /// The room's state does not fit into its memory budget (`state_bytes`). The room has no
+    /// archive (`archive_bytes` is not set), so no state will move out of memory to make space.
     NoSpace,
-    /// A member would store the first message of a new room, but the last eighth of `archive_bytes`
-    /// is reserved for the existing rooms.
+    /// A member would store the first message of a new room, but the archive is nearly full. The
+    /// last eighth of its size limit (`archive_bytes`) is reserved for the existing rooms.
     NewRoom,
     /// The commit's token subject would take more of the memory budget `state_bytes` than stays
     /// free.
@@ -140,7 +142,8 @@ impl Obstacle {
 }
 
 impl Database {
-    /// The objects that must be loaded before a write can apply.
+    /// The objects that must be loaded from the archive's storage into memory before a write can
+    /// apply.
     pub fn archived_for<'a>(&self, write: impl Into<Footprint<'a>>) -> Vec<Archived> {
         if !self.has_stubs() {
             return Vec::new();
@@ -169,7 +172,8 @@ impl Database {
         }
     }
 
-    /// Whether a write needs archived state to be loaded, or an archived message to be lifted.
+    /// Whether a write must wait until a room's state, or a message that the write changes, has
+    /// been copied from the archive into memory.
     pub fn needs_archived<'a>(&self, write: impl Into<Footprint<'a>> + Copy) -> bool {
         !self.archived_for(write).is_empty() || self.needed_message(write).is_some()
     }
@@ -381,7 +385,8 @@ impl Database {
         LoadBudget { fill: self.fill(rule, kind), is_archived: rule.is_archived(), resident: 0 }
     }
 
-    /// How much of its `archive_bytes` a rule with that setting has used.
+    /// The bytes that the rooms under a room rule have archived, together with the rule's limit for
+    /// them (`archive_bytes`). Returns `None` if the rule has no archive.
     pub(in crate::directory) fn archive_fill(&self, rule: &Rule) -> Option<Fill> {
         rule.archive_limit().map(|limit| Fill { used: self.archive_used(rule), limit })
     }

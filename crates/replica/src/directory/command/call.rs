@@ -57,8 +57,9 @@ pub enum Call {
     Restrict {
         /// The session's client.
         client: ClientId,
-        /// The log position of the token revocation. A session's registrations are checked against
-        /// its new token once per revocation.
+        /// The position in the replicated log of the token revocation that caused this call. The
+        /// session records the position, so that its registrations are checked against its new
+        /// token only once per revocation.
         revoked_at: Generation,
         /// The usernames whose registrations end.
         usernames: Vec<Username>,
@@ -104,7 +105,8 @@ pub enum Call {
         /// The revision of the webhook events to skip.
         revision: Revision,
     },
-    /// Changes the archive.
+    /// Applies one of the log steps that manage the archive, such as recording an upload or loading
+    /// archived data back into memory.
     Archive(#[serde(with = "OnlySince::<6>")] Step),
     /// Adds a reaction to a message, or removes it. The result is [`Called::Edited`].
     React(#[serde(with = "OnlySince::<7>")] Box<Reaction>),
@@ -141,8 +143,8 @@ pub enum Call {
     /// The result is [`Called::Erased`]. It is [`Called::Done`] if nothing is deleted because the
     /// whole state has already been erased since this erasure began.
     EraseState(#[serde(with = "OnlySince::<9>")] Box<ErasedState>),
-    /// Reports an erasure to webhooks, and keeps resuming subscriptions from replaying the erased
-    /// content. It deletes nothing.
+    /// Reports to webhook endpoints that an operator is erasing data, and keeps resuming
+    /// subscriptions from replaying the erased content. This call itself deletes nothing.
     AnnounceErasure(#[serde(with = "OnlySince::<9>")] Arc<AnnouncedErasure>),
     /// Refuses all JWTs of a subject, or lifts its block. Lifting returns [`Called::NotFound`] if
     /// there was none.
@@ -172,7 +174,8 @@ pub struct Idempotency {
     pub digest: [u8; 32],
 }
 
-/// The stored result of a [`Call`], which [`CallContext`](crate::operation::CallContext) decodes.
+/// The result of a [`Call`] (a write outside any session), in the form that is stored to answer
+/// retries. [`CallContext`](crate::operation::CallContext) decodes it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Called {
     /// The messages were published or the room state transaction was applied, by this call or an
@@ -217,7 +220,8 @@ pub enum Called {
     },
     /// The commit was refused. Its idempotency key remains unused.
     Uncommitted(#[serde(with = "OnlySince::<5>")] Uncommitted),
-    /// Like [`Called::Published`], for a commit with increments.
+    /// A commit that increments state entries was applied, by this call or an earlier one with the
+    /// same idempotency key. Unlike [`Called::Published`], this result has the new values.
     Incremented {
         /// The revision of the commit's first change.
         first: Revision,
@@ -276,7 +280,8 @@ pub struct Submitted {
     pub token: Option<Token>,
 }
 
-/// The claims of a JWT that decide whether it is revoked (R47).
+/// The claims of a JWT that decide whether it is revoked. A revocation names a subject, and covers
+/// that subject's tokens that were issued before a given time (R47).
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Token {
     /// The token's subject.

@@ -110,8 +110,8 @@ pub enum Cause {
     /// The session would own too many ephemeral state entries, which are those that are deleted
     /// when the session ends.
     Ephemeral,
-    /// The commit's token subject would hold more than its share of `state_bytes`. Commits have a
-    /// subject only from log format 6 on.
+    /// The state entries of the commit's token subject would exceed that subject's share of the
+    /// memory budget for state (`state_bytes`). Commits have a subject only from log format 6 on.
     ShareBytes,
     /// The commit increments a value that is not a safe integer.
     NotInteger,
@@ -163,8 +163,9 @@ impl EntryId {
         Username::reserved(&[self.room.as_str(), "/", by.as_str()].concat()).ok()
     }
 
-    /// The part of the state key before its first slash. Under the setting `members_write = "own"`,
-    /// it names the only room member that may write the key.
+    /// The part of the state key before its first slash, such as `ann` in `ann/cursor`. If a room
+    /// lets members write only their own keys (`members_write = "own"`), this names the only member
+    /// that may write the key.
     #[must_use]
     pub fn key_owner(&self) -> Option<&str> {
         Some(self.key.as_str().split_once('/')?.0)

@@ -34,9 +34,9 @@ impl Write {
                 (presence.ip, *issued_at_s) = (None, None);
             }
             Self::SendMessage { after, .. } => *after = None,
-            // Exclude from the hash the `last_only` option, by which a message evicts its room's
-            // earlier ones. The server that receives the request sets it from its own Pusher
-            // configuration, so it can differ in a retry.
+            // Exclude from the hash the `last_only` option, which makes a message evict its room's
+            // earlier messages. The server that receives the request sets that option from its own
+            // Pusher configuration, so a retry through another server can have a different value.
             Self::Publish { publication, after, .. } => {
                 (publication.options.last_only, *after) = (false, None);
             }

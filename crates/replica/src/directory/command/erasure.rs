@@ -48,7 +48,7 @@ pub struct ErasedState {
     pub began: Revision,
 }
 
-/// The entries of an [`ErasedState`].
+/// Which of a room's state entries an erasure ([`ErasedState`]) deletes.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum ErasedEntries {
     /// All of the room's state entries, archived or not, and the records of earlier imports into
@@ -78,7 +78,8 @@ pub struct AnnouncedErasure {
     pub began: Revision,
 }
 
-/// The records of a user that [`Call::ForgetSessions`] drops.
+/// The ended sessions, and optionally one token subject's notification record, that
+/// [`Call::ForgetSessions`] drops from the replicated state.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Forgotten {
     pub(crate) sessions: Vec<EndedSession>,

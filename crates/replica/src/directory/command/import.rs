@@ -25,8 +25,8 @@ pub struct Import {
     pub(in crate::directory) entries: Vec<ImportedEntry>,
     /// The imported messages. They get new revisions when the batch is applied.
     pub(in crate::directory) messages: Vec<MessageItem>,
-    /// Whether the import replaces the room's existing state. The batch from [`Import::opening`],
-    /// which erases that state, must then be applied first.
+    /// Whether the import replaces the room's existing state. If so, an empty first batch, which
+    /// [`Import::opening`] creates, must erase that state before this batch is applied.
     #[serde(with = "Since::<9>")]
     pub replaces: bool,
 }
@@ -46,7 +46,7 @@ pub struct ImportSource {
 pub struct ImportOptions {
     /// Whether the import may add to a room that already has data.
     pub append: bool,
-    /// Whether webhook events are queued.
+    /// Whether the imported records are reported to webhook endpoints.
     pub webhooks: bool,
 }
 
@@ -61,7 +61,7 @@ pub struct ImportedEntry {
     pub is_bytes: bool,
     /// When the entry expires, in Unix milliseconds.
     pub expires_at_ms: Option<u64>,
-    /// The subject whose share of the budget includes the entry.
+    /// The token subject whose share of the memory budget for state this entry counts against.
     pub subject: Option<Subject>,
 }
 
@@ -107,7 +107,8 @@ impl Import {
         }
     }
 
-    /// Counts the next record without storing it.
+    /// Skips the next record of the import's input. The record counts toward the import's progress,
+    /// but is not stored.
     pub const fn skip(&mut self) {
         self.records += 1;
     }

@@ -61,11 +61,12 @@ pub enum OutboxStep {
     MarkKeys {
         /// The room of the entries.
         room: RoomName,
-        /// Each key, with the revision that it must still have.
+        /// Each state key to flag, with a revision. An entry is flagged only if it still has that
+        /// revision.
         entries: Vec<(StateKey, Revision)>,
     },
-    /// Records that `MarkKeys` has now marked every entry that the outbox wrote before the log had
-    /// marks.
+    /// Records that the outbox has finished flagging, with `MarkKeys` steps, the state entries that
+    /// it wrote before log format 10 introduced the flag for outbox writes.
     FinishMarking,
     /// Deletes state keys from the cluster because the PostgreSQL database that wrote them was
     /// restored to a time before those writes. A key stays if it is no longer flagged as written by

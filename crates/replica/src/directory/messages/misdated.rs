@@ -37,14 +37,16 @@ pub(crate) struct OverdueScan {
 }
 
 impl OverdueScan {
-    /// When the scan continues, if there is anything to examine.
+    /// When the scan for expired messages that are stuck behind a wrongly dated one should
+    /// continue. Returns `None` if the log has no room rules or fewer than two messages are
+    /// retained.
     pub(crate) fn due(&self, database: &Database) -> Option<Instant> {
         let messages = database.messages();
         (messages.is_fair && messages.len() > 1).then_some(self.due)
     }
 
-    /// Examines the next portion of the messages, and returns the command that evicts its overdue
-    /// ones.
+    /// Examines the next portion of the retained messages, if the scan is due. If some have expired
+    /// but are stuck behind a wrongly dated message, returns the log command that evicts them.
     pub(crate) fn poll(
         &mut self,
         now: Instant,

@@ -229,7 +229,8 @@ impl Messages {
         }
     }
 
-    /// The message retention data for a snapshot's header, or `None` if the log has no room rules.
+    /// The retention data that a snapshot stores ahead of its messages, including the room rules.
+    /// Returns `None` if no leader has written room rules to the replicated log yet.
     pub(crate) fn retention(&self) -> Option<Retention> {
         let unsorted_from = self.index.unsorted.oldest().map(|stored| stored.message.revision);
         let retention = Retention { rules: self.rules.clone(), floors: self.floors, unsorted_from };
@@ -421,8 +422,8 @@ impl Messages {
         self.expired_in(Format::NEWEST, now_ms)
     }
 
-    /// Like [`Self::expired`], as a log in `format` decides it. Older formats do not check whether
-    /// the room's archived messages have expired too.
+    /// A message that exceeds its room's age limit at `now_ms`, by the rules of the log format
+    /// `format`. Older formats do not check whether the room's archived messages have expired too.
     fn expired_in(&self, format: Format, now_ms: u64) -> Option<Revision> {
         self.index.queues.iter().filter(|_| self.is_fair).find_map(|queue| {
             let (revision, stored) = queue.messages.first()?;
@@ -454,8 +455,8 @@ impl Messages {
         self.index.balance(budget, may_grow, |stored| oldest_beside(rooms, stored));
     }
 
-    /// Enforces a room's byte limit while the log has no room rules. The limit then covers direct
-    /// and other messages together.
+    /// Enforces a room's byte limit for as long as no leader has written room rules to the
+    /// replicated log. Until then, one limit covers the room's public and direct messages together.
     fn trim_whole_room(&mut self, key: &str) {
         while let Some(room) =
             self.rooms.get(key).filter(|room| room.bytes() > self.bounds.room_limit())

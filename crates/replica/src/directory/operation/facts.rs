@@ -20,7 +20,8 @@ pub(crate) enum Order<'a> {
     Any,
     /// The write is refused until this earlier request has a result.
     After(RequestId),
-    /// The write is stale once a later request for this registration has a result.
+    /// The write is a join or leave of this username and device. It is refused as stale if a later
+    /// request of the same session for that username and device already has a result.
     Latest(&'a Username, &'a Device),
 }
 
@@ -327,7 +328,8 @@ impl<'a> Operation<'a> {
         }
     }
 
-    /// The room to which the write adds data, unless there may be several.
+    /// The one room to which the write adds a new message or state changes. Returns `None` for
+    /// other kinds of write, and for a write that may add data to several rooms.
     #[must_use]
     pub fn only_room(self) -> Option<RoomName> {
         match self {
@@ -360,7 +362,7 @@ impl<'a> Operation<'a> {
         }
     }
 
-    /// Whether the operation can have an idempotency key as a call.
+    /// Whether the operation can carry an idempotency key when it is submitted outside any session.
     pub(crate) const fn takes_key(self) -> bool {
         match self {
             Self::Publish { .. } | Self::Commit { .. } => true,

@@ -142,7 +142,8 @@ impl Filter {
         }
     }
 
-    /// Whether the room with this history key is selected.
+    /// Whether the filter selects the room with this key, which is the room's name followed by a
+    /// slash.
     pub(crate) fn has_room(&self, key: &str) -> bool {
         match &self.rooms {
             Rooms::All => true,
@@ -151,7 +152,8 @@ impl Filter {
         }
     }
 
-    /// Whether a message of a selected room or subject is selected.
+    /// Whether the filter selects this message. The caller must already have checked that the
+    /// filter selects the message's room or, for a notification, its token subject.
     #[must_use]
     pub fn has_message(&self, stored: &StoredMessage) -> bool {
         if let Some(batch_us) = self.marked_after_us {

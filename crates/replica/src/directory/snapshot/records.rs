@@ -264,7 +264,8 @@ impl Directory {
 }
 
 impl Builder {
-    /// Checks the revisions and sessions that a record refers to.
+    /// Checks the revision in a snapshot record of a queued webhook event or a state entry. If a
+    /// session owns the state entry, also checks that this session is live.
     fn check_record(&self, record: &Record) -> Result<(), BadPiece> {
         if let Record::Queued(_, _, recorded) = record {
             self.check_revision(recorded.revision)?;

@@ -41,7 +41,8 @@ impl RoomStates {
 }
 
 impl StateVersion {
-    /// Whether the outbox made the entry's last `Set`.
+    /// Whether the entry was last set by the outbox, which relays writes from a PostgreSQL
+    /// database.
     #[must_use]
     pub fn is_marked(&self) -> bool {
         self.0.is_marked

@@ -27,7 +27,8 @@ impl Database {
         }
     }
 
-    /// The bytes that the limits allow a back end to add to a room's state, which may be archived.
+    /// The bytes that a back end can still add to a room's state before it reaches the room's size
+    /// limit or its memory budget. The room's state may be in memory or archived.
     #[must_use]
     pub fn state_space(&self, room: &RoomName) -> usize {
         let rule = self.rules().of_room(room);

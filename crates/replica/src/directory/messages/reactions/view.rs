@@ -20,7 +20,8 @@ pub enum ReactionForm {
     Names,
     /// Counts and a few names.
     Summary {
-        /// The name whose reactions are marked as `own`.
+        /// The name of the member who is reading. The summary flags that member's reactions as
+        /// `own`.
         reader: Option<String>,
     },
 }
