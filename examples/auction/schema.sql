@@ -10,7 +10,9 @@ CREATE TABLE IF NOT EXISTS lots (
     version double precision NOT NULL DEFAULT 1
 );
 
--- Versions follow the clock. After a database restore, a counter would reuse a lost bid's version and hide a new bid.
+-- An update sets a lot's version to the time in ms, or to the old version plus one if that is higher. With a plain
+-- counter, a new bid after a database restore would reuse the version of a bid that the restore lost, and so stay
+-- hidden.
 CREATE OR REPLACE FUNCTION next_version() RETURNS trigger LANGUAGE plpgsql AS $$
 BEGIN
     NEW.version := greatest(OLD.version + 1, floor(extract(epoch FROM clock_timestamp()) * 1000));
@@ -19,8 +21,9 @@ END $$;
 
 CREATE OR REPLACE TRIGGER next_version BEFORE UPDATE ON lots FOR EACH ROW EXECUTE FUNCTION next_version();
 
--- Inserts also set the lot's key in room state, so that Rollcall can reset every lot after a restore of the database.
--- Without the check of `TG_RELID`, any role could publish by attaching this function to a temporary table.
+-- Copies a lot to Rollcall's room state. This runs for inserts too, so that Rollcall knows every lot's key and can
+-- reset it after a restore of the database. `TG_RELID` identifies the table that fired the trigger. Without the check
+-- of it, any database role could publish by attaching this function to a temporary table.
 CREATE OR REPLACE FUNCTION publish_lot() RETURNS trigger LANGUAGE plpgsql
 SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN

@@ -68,8 +68,8 @@ pub(crate) enum Failure {
     Damaged(RoomKey),
     /// A limit, or a concurrent change of the room, prevents the request for now.
     Busy,
-    /// The reader has exceeded its rate limit, and must wait before another object is fetched for
-    /// it.
+    /// The client has exceeded its rate limit for archived data. It must wait before the server
+    /// fetches another object from the archive's storage for it.
     Overdrawn(Exceeded),
 }
 
@@ -104,7 +104,7 @@ impl Archive {
     }
 
     /// Whether these writes must be refused, because they would take the memory that the running
-    /// backup needs to complete (A23).
+    /// backup needs to complete (rule A23 of docs/internals/archive.md).
     pub(crate) fn starves_backup<'a>(
         &self,
         mut writes: impl Iterator<Item = Operation<'a>>,

@@ -40,15 +40,17 @@ pub(crate) use rights::{Permissions, matches_any, may_watch};
 /// The tokens that a server accepts.
 #[derive(Clone, Default)]
 pub(crate) struct Auth {
-    /// The configuration file's text at the server's start or last reload. The static tokens in
-    /// this text may be outdated, because `with_tokens_of` replaces those in use without a reload.
+    /// The configuration file's text at the server's start or last reload. The static tokens that
+    /// this text lists may differ from those that the server accepts now, because `with_tokens_of`
+    /// can replace the accepted ones without a reload.
     text: Arc<str>,
     verifier: Verifier,
     rules: Rules,
     defaults: Defaults,
     /// Patterns for the rooms that clients may read without a token.
     public_rooms: Vec<String>,
-    /// Whether the readers of a public room may count its listeners.
+    /// Whether clients may ask how many listeners a public room has. A public room is one that
+    /// clients may read without a token.
     pub(crate) public_counts: bool,
     /// The paths of the key files, each with its modification time and size from just before it was
     /// read.
@@ -237,8 +239,9 @@ impl Auth {
         Ok(reloaded.with_tokens_of(self))
     }
 
-    /// Replaces the static tokens with those of `other`. Permissions that a token omits follow the
-    /// `default_rights` of `self`, not of `other`.
+    /// Replaces the static tokens with those of `other`. If such a token omits a permission, the
+    /// setting `default_rights` decides whether the token has it. That setting is taken from
+    /// `self`, not from `other`.
     pub(crate) fn with_tokens_of(mut self, other: &Self) -> Self {
         self.tokens.clone_from(&other.tokens);
         for (_, rights) in self.tokens.values_mut() {

@@ -21,8 +21,9 @@ impl Format {
     /// The oldest format that a peer connection may use, and the oldest in which the replicated log
     /// accepts requests.
     ///
-    /// A log in an older format is replayed with the behavior of the release that wrote it, and
-    /// then switches to this format (R38a and G19 in `docs/internals`).
+    /// A server replays a log in an older format with the behavior of the release that wrote it.
+    /// The log must then switch to this format before any request is served (rules R38a and G19 in
+    /// `docs/internals`).
     pub const OLDEST_SERVED: Self = Self(9);
     /// The newest encoding format. It may be extended until a release writes it (`tests/data` has
     /// samples of released formats). After that, any addition needs a new format number.

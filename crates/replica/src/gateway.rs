@@ -92,15 +92,18 @@ pub struct Gateway {
     unanswered: VecDeque<(Instant, LinkId, RequestId)>,
     /// The log position up to which this gateway's state is saved and survives a restart.
     saved_position: Position,
-    /// The log position up to which this gateway must save its state and report the save, so that
-    /// discarded messages can be erased from disk (G17).
+    /// The log position up to which this gateway must save its state, and then report the save. The
+    /// coordinator waits for those reports before it deletes the log entries up to that position,
+    /// which erases the discarded messages in them from disk (rule G17).
     save_point: Position,
     /// When `handle_timeout` last ran.
     ticked: Instant,
     log_contact: LogContact,
     store_progress: StoreProgress,
-    /// The total bytes of the batches that this gateway has read from the log. The next field is
-    /// that total when the gateway last sent a batch, which reports how far its state is saved.
+    /// The total bytes of the batches that this gateway has read from the log.
+    ///
+    /// `bytes_read_at_last_batch` is that total when the gateway last sent a batch of its own. Each
+    /// such batch also reports the log position up to which the gateway has saved its state.
     bytes_read: u64,
     bytes_read_at_last_batch: u64,
     /// The number and send time of the last batch sent to the log store.
@@ -317,8 +320,10 @@ impl Gateway {
         }
     }
 
-    /// Replaces the state with a snapshot that covers trimmed entries; the driver then follows the
-    /// log from its position. If the snapshot is not newer, returns false and requests another.
+    /// Replaces the state with a snapshot, because entries that this gateway needs have been
+    /// deleted from the log. The caller then reads the log from the snapshot's position.
+    ///
+    /// If the snapshot is not newer than the state, this returns false and requests another.
     #[must_use]
     pub fn install(&mut self, state: State) -> bool {
         if state.position <= self.state.position {
@@ -465,8 +470,9 @@ impl Gateway {
         }
     }
 
-    /// Rejoins if the log shows that this gateway has departed, since its batches are then ignored.
-    /// Its connections stay open, and their sessions survive if it rejoins in time.
+    /// Joins the cluster again if the log shows that this gateway is no longer a member, because
+    /// the batches of a non-member are ignored. The gateway's client connections stay open, and
+    /// their sessions survive if it rejoins before they expire.
     fn rejoin_if_departed(&mut self) {
         if self.me.is_some_and(|me| me <= self.state.position && !self.state.is_member(me)) {
             self.reset();

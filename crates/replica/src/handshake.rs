@@ -120,7 +120,8 @@ pub struct LinkPolicy {
 }
 
 impl LinkPolicy {
-    /// Creates the policy of server `me`. A connection that is silent for `suspect` counts as dead.
+    /// Creates the rules by which server `me` dials and accepts peers. A peer connection counts as
+    /// dead once nothing has arrived on it for the duration `suspect`.
     #[must_use]
     pub const fn new(me: NodeId, members: Members, suspect: Duration) -> Self {
         Self { me, members, suspect }

@@ -51,13 +51,14 @@ pub struct Config {
     pub timeout: Duration,
     /// The number of entries between snapshots, each of which compacts the log.
     pub snapshot_every: u64,
-    /// The conditions that trigger a snapshot besides the entry count `snapshot_every`.
+    /// Two more limits that trigger a snapshot, besides the number of log entries: the log's size
+    /// in bytes, and how long a discarded message may stay on disk.
     pub compaction: Compaction,
     /// The most committed entries that are applied in one *round*, that is, before other input is
     /// handled.
     ///
-    /// If 1/16 of the unapplied committed entries is more, that is the limit instead. A round also
-    /// ends after a fixed number of changes or bytes.
+    /// With a large backlog, the limit rises to 1/16 of the committed entries that wait to be
+    /// applied. A round also ends after a fixed number of state changes or bytes.
     pub apply_at_once: u64,
     /// The message retention limits, which apply to the cluster while this server leads.
     pub messages: MessageBounds,
@@ -123,8 +124,9 @@ pub enum Input {
     Shutdown,
     /// Transfers leadership if this server leads, in preparation for a later shutdown.
     HandOver,
-    /// Allows this server to create a new cluster. It matters only to a server that was started
-    /// with `is_bootstrap_held`, the flag that makes it wait for this input before it does so.
+    /// Allows this server to create a new cluster. A server that was started with the flag
+    /// `is_bootstrap_held` creates none until it receives this input. Without that flag, the input
+    /// makes no difference.
     PermitBootstrap,
     /// A client request or connection event.
     Client(ClientInput),
@@ -133,7 +135,8 @@ pub enum Input {
     Advisory(NodeId, Advisory),
 }
 
-/// An action that the replica's driver must perform, in order.
+/// An action that the replica's driver, the code that does its network and disk I/O, must perform.
+/// The driver must perform the actions in the order in which it receives them.
 #[derive(Clone, Debug)]
 pub enum Output {
     /// Send a message to another server.
@@ -197,9 +200,9 @@ pub struct Replica {
     committed: Index,
     /// How much more of the log this server may apply before it pauses to handle other input.
     budget: Budget,
-    /// The size, in bytes, of the unapplied log entries when this server last applied entries as
-    /// fast as they arrived. While the backlog is larger than this, the server is falling behind,
-    /// and applies more entries before it takes new input.
+    /// The size, in bytes, of the unapplied log entries at the last time that this server was
+    /// keeping up with new entries. While more bytes than this are unapplied, the server is falling
+    /// behind, and applies more entries before it takes new input.
     ///
     /// It is set to `u64::MAX` at startup and when a log is received from another server, so that
     /// replaying that log does not hold back other input.
@@ -215,8 +218,8 @@ pub struct Replica {
     leading: Option<Attached>,
     /// The expiry timers, which run while this server leads.
     timers: Timers,
-    /// Set once a new leader's log has reached a quorum. Holds the leader's epoch, and the log
-    /// index that it must apply before it starts managing sessions.
+    /// Set once a quorum of the servers has this new leader's log. Holds the leader's epoch, and
+    /// the log index up to which the leader must apply entries before it starts managing sessions.
     settles: Option<(Epoch, Index)>,
     following: Option<Following>,
     /// The last known time of contact with a leader. Once the timeout `Timings::cutoff` has passed
@@ -360,8 +363,9 @@ impl Replica {
         self.directory.live_sessions()
     }
 
-    /// How long sessions outlive their last connection: the replicated setting, or this server's
-    /// own until a command has been applied.
+    /// The grace period: how long sessions outlive their last connection. The value comes from the
+    /// replicated state or, until the cluster's first command has been applied, from this server's
+    /// own configuration.
     #[must_use]
     pub fn grace(&self) -> Duration {
         let is_new = self.directory.applied() == Index(0);
@@ -568,11 +572,12 @@ impl Replica {
         self.applied < self.committed && !self.consensus.stored().log.is_freed()
     }
 
-    /// Whether the driver should apply more entries before it takes new input: the last input added
-    /// more to the log than has been applied since, or the server is stopping.
+    /// Whether the driver, the code that does this replica's I/O, should let it apply more entries
+    /// before passing it new input. That is so if committed entries wait to be applied, and either
+    /// the last input has made the unapplied part of the log grow or the server is stopping.
     ///
-    /// One round applies a bounded amount, so only extra rounds without input keep the backlog from
-    /// growing.
+    /// The replica applies only a limited amount after each input. Without such extra turns, the
+    /// unapplied part could keep growing.
     #[must_use]
     pub fn is_falling_behind(&self) -> bool {
         self.is_behind()

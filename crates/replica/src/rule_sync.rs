@@ -32,7 +32,8 @@ pub(crate) struct RuleSync {
 #[derive(Clone, Copy, Debug)]
 struct Check {
     version: u64,
-    /// When to derive the rules again, if they also depend on the rooms' data or on the time.
+    /// When the leader must compute the cluster's room rules again even if no server reports a new
+    /// configuration. It is set if the result can also change with the rooms' data or with time.
     again_at: Option<Instant>,
 }
 
@@ -93,7 +94,8 @@ impl RuleSync {
         self.configured.clone()
     }
 
-    /// When [`Self::lead`] is due, unless the servers change.
+    /// When the leader must next call [`Self::lead`] to bring the cluster's room rules up to date.
+    /// This time does not allow for a change in the cluster's list of servers.
     pub(crate) fn next_check(&self, database: &Database) -> Option<Instant> {
         self.configured.as_ref()?;
         match self.checked {

@@ -52,7 +52,8 @@ pub(crate) struct World {
     /// Whether a test server runs its timers after it handles a message or a completed disk sync,
     /// but before it polls the resulting outputs. That order occurs on a busy server.
     pub(crate) runs_timers_before_outputs: bool,
-    /// The free memory of test servers started from now on.
+    /// How much memory the memory limit leaves for replication, on test servers started from now
+    /// on.
     pub(crate) headroom: Headroom,
 }
 

@@ -243,8 +243,9 @@ fn log(context: &Context, notice: &Notice) {
         ),
         Notice::BackupUnchanged(..) => {}
         // These two notices need no log line here. An unreadable object is logged elsewhere, once a
-        // second read has failed too. `Resigned` means that this server has handed the archive's
-        // work to another one, which was already logged for `Notice::Resigning`.
+        // second read has failed too. `Resigned` means that this server gives up the role of leader
+        // or coordinator because it cannot confirm that its archive storage is up to date. That was
+        // already logged for the earlier `Notice::Resigning`.
         Notice::Unreadable(_) | Notice::Resigned => {}
     }
 }

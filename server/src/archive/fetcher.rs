@@ -50,9 +50,10 @@ pub(crate) enum Progress {
 impl Fetcher {
     pub(super) fn new(storage: Arc<Storage>, quotas: &Arc<Quotas>) -> Self {
         let ledger = Ledger::new(quotas.buffered().1);
-        // The cache's memory counts toward `buffer_bytes`, which is accounted by client IP address.
-        // Use the loopback address for the cache, because it has no limit of its own. The `Ledger`
-        // separately limits the cached bytes of each subject or address.
+        // The cache's memory counts toward `buffer_bytes`, the server's memory limit for connection
+        // buffers. That memory is accounted by client IP address, so book the cache under the
+        // loopback address, which has no per-address limit. The `Ledger` separately limits the
+        // cached bytes of each subject or address.
         let share = quotas.share(Ipv4Addr::LOCALHOST.into());
         Self {
             storage,
@@ -189,8 +190,8 @@ fn evict(mut inner: MutexGuard<'_, Inner>) {
 }
 
 impl FetchedObjects {
-    /// A copy of `database` with these objects attached, so that reads of the copy also see the
-    /// archived data in them.
+    /// A copy of `database` in which reads also see the room data of these objects, which were
+    /// fetched from the archive's storage. `database` itself is not changed.
     pub(crate) fn attach_to(&self, database: &Database) -> Database {
         let mut database = database.clone();
         self.objects.iter().for_each(|object| _ = database.attach(object));

@@ -106,9 +106,9 @@ impl<'a> Folders<'a> {
         let needs_backup = !is_rehearsal && (has_backups || self.context.backup_every().is_some());
         let awaits_backup = own.map_or(needs_backup, |seal| seal.old_objects > 0);
 
-        // Leave out the idle time (time since last use) of an archive folder that must not be
-        // deleted. Every release of `rollcall status` suggests deleting a folder only if an idle
-        // time is reported for it, so this keeps even old releases from suggesting that.
+        // If this archive folder must not be deleted, do not report how long it has been unused.
+        // Every release of `rollcall status` suggests deleting a folder only if that time is
+        // reported. Leaving it out therefore keeps even old releases from suggesting the deletion.
         let is_kept = awaits_backup || is_rehearsal || catalog.is_err();
         let described = self.describe(folder, if is_kept { None } else { canary_ms });
         Some(DescribedOld {

@@ -67,8 +67,11 @@ impl Loads {
         self.running().contains_key(&archived.id())
     }
 
-    /// Starts the load of an object, or joins the one that is running. `refund` returns the
-    /// caller's charge against its rate limit. It is called if the load is only joined, or fails.
+    /// Starts loading an archived object back into memory through the replicated log. If that
+    /// object is already being loaded, this returns the running load instead.
+    ///
+    /// `refund` gives back what the caller was charged against its rate limit. It is called if no
+    /// new load starts, or if the new load fails.
     pub(crate) fn start(
         self: &Arc<Self>,
         party: &Party,

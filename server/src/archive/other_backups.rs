@@ -26,8 +26,8 @@ pub(crate) struct OtherBackups(Mutex<Listed>);
 
 #[derive(Default)]
 struct Listed {
-    /// The seal of each folder's backup with the highest log index. A seal is the object that marks
-    /// a backup as complete.
+    /// For each folder in the archive's storage, the backup that reaches furthest in the replicated
+    /// log. A backup is identified by its *seal*, the object that marks it as complete.
     seals: Vec<Seal>,
     /// The folders that this cluster incarnation has used, including those that it left through
     /// `rollcall archive new-folder`.

@@ -85,8 +85,9 @@ async fn read(storage: &Storage, probe: Probe) -> (Result<(), String>, bool) {
 
 const PROBE_INTERVAL: Duration = Duration::from_secs(5);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
-/// How often a server checks the replicated state for a new archive folder, or a new test object
-/// (canary) to read. Either one makes it probe the storage at once.
+/// How often a server looks in the replicated state for a reason to check the archive's storage at
+/// once: the cluster has switched to a new folder there, or the archiver has stored a new test
+/// object (canary) that each server must try to read.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a probe may take before the storage counts as unreachable.
 const PATIENCE: Duration = Duration::from_secs(3);

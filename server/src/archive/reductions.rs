@@ -72,8 +72,8 @@ pub(crate) async fn estimate(database: Database, context: &Context) -> Vec<Notic
     notices.await.expect("a panic ends the process")
 }
 
-/// Whether the limit of archived rooms that `reduction` was announced to lower now has the
-/// announced value.
+/// Whether `reduction`, an announced lowering of a limit of archived rooms, has taken effect: the
+/// limit that applies now equals the announced value.
 pub(crate) fn is_in_force(database: &Database, reduction: &Reduction) -> bool {
     database.in_force(reduction) == reduction.to
 }

@@ -56,9 +56,10 @@ impl Storage {
     pub(super) async fn check(&self, probe: Probe) -> Result<(), String> {
         let expected = probe.confirmed.map_or(Expected::Success, |_| Expected::Unreadable);
         match self.read(&probe.folder.marker(), expected).await {
-            // Tolerate an unreadable marker, the object that identifies the folder. It is the
-            // oldest object, so a bucket's lifecycle rule moves it to cold storage first. Reading
-            // the recent test object (canary) below is enough to identify the storage.
+            // Each folder in the storage has a marker object that identifies it. The marker is the
+            // folder's oldest object, so a bucket's lifecycle rule moves it to cold storage first,
+            // where it may be unreadable. Tolerate that, because reading a recent test object
+            // (canary) below is enough to identify the storage.
             Err(Error::Unreachable(_)) if probe.confirmed.is_some() => {}
             read => self.check_marker(probe.folder, read)?,
         }

@@ -64,10 +64,10 @@ impl Rules {
         check_time_units(all)?;
         claim("nbf").past_time(now_ms)?;
         let issued_at_s = claim("iat").past_time(now_ms)?.map(|iat| iat + self.iat_backdated_s);
-        // The issue time is `iat` plus `iat_backdated_s`, the setting for issuers that backdate
-        // `iat`. If that sum is in the future, the setting is too high, so refuse the token.
-        // Otherwise a token issued before a revocation could seem to be issued after it, and stay
-        // valid.
+        // Some issuers backdate the `iat` claim, and the setting `iat_backdated_s` gives by how
+        // many seconds. The real issue time is the sum of the two. If that sum is in the future,
+        // the setting is too high, so refuse the token. Otherwise a token issued before a
+        // revocation could seem to be issued after it, and stay valid.
         if issued_at_s > Some((now_ms + CLOCK_SKEW_MS) / 1000) {
             let age =
                 format!("a time {} s ago (`iat_backdated_s` in [auth])", self.iat_backdated_s);

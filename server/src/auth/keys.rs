@@ -21,7 +21,8 @@ pub(super) use secret::Secret;
 #[derive(Clone)]
 pub(super) struct Key {
     pub(super) id: Option<String>,
-    /// Identifies the key material across reloads.
+    /// A hash of the key material. After the keys are reloaded, it shows whether this key is still
+    /// among them.
     pub(super) fingerprint: Digest,
     /// The allowed algorithms. They are of one family, so a token cannot make a public key serve as
     /// an HMAC secret.
@@ -115,7 +116,8 @@ impl Key {
         Ok(Self { id: None, fingerprint, algorithms: algorithms.to_vec(), key, warning: None })
     }
 
-    /// Reads the HS256 keys of `secret_file`.
+    /// Reads the HS256 keys from the file that the setting `secret_file` names. That file holds the
+    /// secret that the server shares with the token issuer, or several during a key rotation.
     pub(super) fn from_secret_file(file: &Path) -> Result<Vec<Self>, String> {
         let secret = Secret::read(file)?;
         let key = |bytes| {

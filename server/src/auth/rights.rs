@@ -126,9 +126,11 @@ impl Claimed {
     }
 }
 
-/// Normalizes the permission lists in each element of `room_groups`, and removes their invalid
-/// entries. Refuses an element that is not an object, because serde would assign an array's values
-/// to the struct's fields in order.
+/// Converts the entries of the permission lists in `room_groups` to strings, and removes the
+/// invalid ones. Each element of `room_groups` grants permissions for a list of rooms.
+///
+/// An element that is not a JSON object is refused, because serde would assign an array's values to
+/// the struct's fields in order.
 fn normalize_groups(groups: &mut Value, ignored: &mut Option<String>) -> Result<(), String> {
     for group in groups.as_array_mut().into_iter().flatten() {
         let Value::Object(fields) = group else {
@@ -199,17 +201,18 @@ pub(crate) struct Permissions {
     /// general `revoke` permission.
     revoke_users: Vec<String>,
     pub(crate) metrics: bool,
-    /// Patterns for the rooms in which the token's holder, as a member, may send any message, even
-    /// if the room rule's setting `members_send` would forbid it.
+    /// Patterns for the rooms in which the token's holder, as a member, may send any message. This
+    /// overrides `members_send`, the room rule's setting that limits what members may send.
     send: Vec<String>,
-    /// Patterns for the rooms in which the token's holder, as a member, may change its own
-    /// messages, even if the room rule's setting `members_edit` would forbid it.
+    /// Patterns for the rooms in which the token's holder, as a member, may edit and delete its own
+    /// messages. This overrides `members_edit`, the room rule's setting for whether authors may.
     edit: Vec<String>,
     /// Patterns for the rooms in which a member may react. If the token omits this, a member may
     /// react wherever it may send stored messages.
     react: Option<Vec<String>>,
     /// Room patterns, each with patterns for the state keys that the token's holder may write as a
-    /// member, even if the room rule's setting `members_write` would forbid it.
+    /// member. This overrides `members_write`, the room rule's setting that limits which keys
+    /// members may write.
     write: Vec<(String, Vec<String>)>,
     /// Describes the first list entry of the token that was invalid and therefore left out.
     pub(super) ignored: Option<String>,

@@ -32,8 +32,8 @@ pub(crate) struct Calls {
 /// What this server does for the archive.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum ArchiveRole {
-    /// This server has no work for the archive, because no rule has `archive_bytes`, no room is
-    /// still archived and backups are off.
+    /// This server has no work for the archive: no room rule allows archiving (by its setting
+    /// `archive_bytes`), no room is still archived, and backups are off.
     ///
     /// If the cluster has used the archive before, its leader or coordinator has the role
     /// `Archiver` even then, in order to delete unused objects.
@@ -75,14 +75,15 @@ pub(crate) struct CallPort {
     uses_archive: Arc<AtomicBool>,
 }
 
-/// A call that has not started.
+/// A write without a client session (a call) that has not been submitted to the log yet.
 pub(super) struct WaitingCall {
     pub(super) call: Call,
     token: Option<Token>,
     reply: oneshot::Sender<Result<Called, Refused>>,
 }
 
-/// A call that is ready for the replica or gateway.
+/// A write without a client session (a call) that has been given its id, and is ready to be passed
+/// to the replica or gateway.
 pub(super) struct StartedCall {
     pub(super) id: CallId,
     pub(super) call: Call,
@@ -181,10 +182,11 @@ impl Calls {
         result.await.unwrap_or(Err(Refused::OutcomeUnknown))
     }
 
-    /// Removes those of a session's registrations whose usernames `allows` rejects.
+    /// Removes each registration of a client's session for whose username `allows` returns false.
     ///
-    /// This enforces a token's narrower permissions after the subject's earlier tokens were
-    /// revoked. It does nothing unless there was such a revocation since the session was opened or
+    /// When a subject's tokens are revoked, its client may continue the session with a new token
+    /// that permits fewer usernames. This removes the registrations that the new token does not
+    /// permit. It does nothing unless there was such a revocation since the session was opened or
     /// last checked.
     pub(crate) async fn restrict(
         &self,

@@ -112,8 +112,11 @@ impl Gateway {
         self.outputs.extend(self.links.check_standby(identity).into_iter().map(Output::Client));
     }
 
-    /// Handles the gateways that have left because their lease ended: those in `earlier`, the
-    /// previous list of gateways, that are no longer members (G7, G8).
+    /// Handles each other gateway that has left because its lease ended. `earlier` is the previous
+    /// list of gateways, so the lost ones are those in it that are no longer members.
+    ///
+    /// The expiry timers are notified of each loss. Unless the log store had an outage, so are this
+    /// gateway's clients (rules G7 and G8).
     pub(super) fn report_lost(&mut self, earlier: Vec<ServerId>) {
         for ServerId { node, joined } in earlier {
             if self.state.is_member(joined) || self.me == Some(joined) {
@@ -204,7 +207,9 @@ impl Gateway {
         }
     }
 
-    /// Fails the requests that have waited too long (G6).
+    /// Fails the client requests that have waited longer than `write_timeout` for the log store. A
+    /// write that was sent to the store and may still take effect gets an unknown outcome (rule
+    /// G6).
     pub(super) fn expire_requests(&mut self) {
         let now = self.now;
         let timeout = self.write_timeout();

@@ -145,8 +145,9 @@ impl Gateway {
             || self.exchange.asked_at.is_some_and(|at| self.now.since(at) >= ANSWER_TIMEOUT);
         if is_complete && !self.exchange.has_compared {
             self.exchange.has_compared = true;
-            // Client requests were held back until this first comparison of the gateways' clocks.
-            // Count it as progress of the log store, so that they do not time out at once.
+            // Client requests were held back until this first comparison of the gateways' clocks,
+            // so they may already be old. Requests get a longer timeout while the log store makes
+            // progress. Record progress now, so that they do not time out at once.
             self.store_progress.record_commit(self.now);
             self.attach_all();
         }

@@ -25,8 +25,8 @@ use crate::sessions::timers::{Absence, Cause, Incident, Timers};
 #[derive(Clone, Debug, Default)]
 pub(super) struct Expiry {
     pub(super) timers: Timers,
-    /// The incident (mass loss of connections) to which the sessions belong that had no connection
-    /// when this gateway started its timers.
+    /// When this gateway starts its expiry timers, some sessions may have no connection. They are
+    /// treated as cut off by one event (an incident), which this field identifies.
     ///
     /// It is `None` while the timers are stopped. They run only while this gateway is a member and
     /// has skipped no log entry.
@@ -169,8 +169,9 @@ impl Expiry {
         self.returns.get(&left)?.get(client).copied()
     }
 
-    /// Records that a client has connected to `gateway` while the log still lists it on other
-    /// gateways. If one of those turns out to have crashed, this was the client's reconnect.
+    /// Records that a client has connected to `gateway` while the log still lists the client as
+    /// connected to other gateways. If one of those later turns out to have crashed, this
+    /// connection counts as the client's reconnect after that crash.
     fn record_return(&mut self, now: Instant, state: &State, gateway: Position, client: &ClientId) {
         let earlier = state.directory.attached(client);
         if self.takeover.is_none() || earlier.contains(&gateway) {

@@ -44,8 +44,10 @@ pub(super) struct FormatSwitch {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Running {
     Sync,
-    /// A log store operation other than `Task::Sync`, or one that began before a snapshot was
-    /// installed. The gateways that it returns are added to this gateway's list of recent gateways,
+    /// A log store operation whose result may be incomplete: any except `Task::Sync`, which merges
+    /// the store's record of recent gateways, or one that began before a snapshot was installed.
+    ///
+    /// The gateways that the operation returns are added to this gateway's list of recent gateways,
     /// but that list may still lack some that other gateways have recorded.
     Other,
 }
@@ -157,15 +159,17 @@ impl Gateway {
         Some(Task::Sync(switch.memberships.clone()))
     }
 
-    /// Handles the result of the running task, which is `None` if it failed.
+    /// Handles the result of the log store operation that `poll_switch_task` last returned.
+    /// `result` is a list of recent gateways, or `None` if the operation failed.
     pub fn handle_switch_task(&mut self, result: Option<&Memberships>) {
         let switch = &mut self.format_switch;
         if switch.running.take() == Some(Running::Sync) {
             switch.is_synced = result.is_some();
         }
-        // Each list of recent gateways holds how much longer a departed gateway may return. Deduct
-        // the elapsed time from this gateway's own list before merging the task's result into it.
-        // Done afterwards, the deduction would wrongly shorten the result's waits too.
+        // For each departed gateway, a list of recent gateways holds a countdown: how much longer
+        // the format switch waits for its return. Deduct the elapsed time from this gateway's own
+        // countdowns before merging `result` into them. Deducting it after the merge would wrongly
+        // shorten the countdowns from `result` too.
         switch.age(self.now);
         if let Some(memberships) = result {
             switch.memberships.merge(memberships);
@@ -216,8 +220,9 @@ impl Gateway {
         awaited.chain(members).fold(Format::NEWEST, Format::min)
     }
 
-    /// Queues the switch of a log whose format is too old to take requests (G19). The coordinator
-    /// may be a gateway that has crashed, so every gateway does this.
+    /// If the log's format is too old to accept requests, queues the command that switches it to
+    /// the oldest format that accepts them (rule G19). Every gateway does this, and not only the
+    /// coordinator, because the coordinator may have crashed.
     pub(super) fn switch_unserved_log(&mut self) {
         // Wait until the gateway has read its own join. Before that, it may only be replaying old
         // entries, and a later entry may already switch the format.

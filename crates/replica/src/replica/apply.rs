@@ -158,8 +158,9 @@ impl Replica {
         kind: RequestKind,
         written: &Written,
     ) {
-        // These refusals are not stored for retries, so a duplicate of the write later in the log
-        // may still be applied.
+        // A write's result is normally stored, and a duplicate of the write gets the same result. A
+        // temporary refusal, such as `Full`, is not stored. So a duplicate of the refused write
+        // later in the log may still be applied.
         let is_temporary = match written {
             Written::Full | Written::Early | Written::Revoked | Written::Blocked(_) => true,
             Written::Applied(_) | Written::Stale | Written::Reused | Written::NotCurrent => false,

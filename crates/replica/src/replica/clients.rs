@@ -1,5 +1,5 @@
-//! Handles the sessions and requests of this server's clients, on a leader and on a follower (R19,
-//! R22, R29, R34).
+//! Handles the sessions, reads and writes of this server's clients, whether the server leads or
+//! follows. Rules R19, R22, R29 and R34 of docs/internals/replication.md specify this.
 
 use rollcall_shared::id::{ClientId, NodeId, RequestId};
 use rollcall_shared::time::Instant;
@@ -196,8 +196,8 @@ impl Replica {
         self.caller.retry_all(self.now);
     }
 
-    /// Resubmits the pending writes that `which` selects. A write rejected as overloaded waits for
-    /// the next resubmission.
+    /// Submits to the leader again each pending write for which `which` returns true. If one is
+    /// rejected because of an overload, it stays pending until the writes are next resubmitted.
     pub(super) fn forward_where(&mut self, which: impl Fn(&PendingWrite) -> bool) {
         let mut writes = std::mem::take(&mut self.writes);
         for (client, pending) in writes.each().filter(|(_, pending)| which(pending)) {

@@ -285,8 +285,10 @@ impl Replica {
         self.consensus.propose(self.now, command).map(drop)
     }
 
-    /// Records that a client connection on server `node` keeps its session alive, and queues the
-    /// response. `on` is the request's peer connection, or `None` for this server's own client.
+    /// Handles a client connection's request for its session. The leader records that the client is
+    /// connected to server `node`, which keeps the session alive, and queues the response.
+    ///
+    /// `on` is the peer connection that carried the request, or `None` for the leader's own client.
     pub(super) fn attach(
         &mut self,
         node: NodeId,
@@ -332,9 +334,9 @@ impl Replica {
         handled_any
     }
 
-    /// Whether this server, as the leader, may make decisions from its state. The log that it was
-    /// elected with must have reached a quorum, and it must have applied the entries committed by
-    /// then.
+    /// Whether this server, as the leader, may make decisions from its applied state. A quorum of
+    /// the servers must have the log that it was elected with, and the leader must have applied the
+    /// entries that were committed when that quorum was reached.
     ///
     /// Asking consensus alone is not enough. A timer can run after the log has reached a quorum,
     /// but before the replica has handled the output that says so. The state then still lacks those
@@ -401,7 +403,8 @@ impl Replica {
                     return;
                 }
 
-                // Wait for proof that this server was still the leader when the timer fired (R33).
+                // Expire a session only with proof that this server was still the only leader at
+                // `due`, the time when the session's timer fired (rule R33).
                 let is_confirmed = self.consensus.sole_leader_until(self.now) > Some(due);
                 if !is_confirmed {
                     break;

@@ -158,9 +158,11 @@ impl Attached {
         if is_quiet || all_reported { now + grace } else { now + grace + cutoff_wait }
     }
 
-    /// The next session request that can be answered from the state at index `applied`.
-    /// `is_confirmed` tells whether this server is known to have still led at a request's arrival
-    /// time.
+    /// Takes the oldest request of a connection for its session, if the leader can answer it now.
+    ///
+    /// That needs two things. The log entries that preceded the request must be applied, and
+    /// `applied` is the last applied index. And `is_confirmed` must return true for the request's
+    /// arrival time, which means that this server is known to have still been the leader then.
     pub(crate) fn poll_pending(
         &mut self,
         applied: Index,
@@ -173,7 +175,8 @@ impl Attached {
         if is_due { self.pending.remove(front) } else { None }
     }
 
-    /// Records that the entry at `index` opens a session for a waiting connection.
+    /// Records that the log entry at `index` will open the session that the connection `pending`
+    /// waits for. The connection is answered once that entry is applied.
     pub(crate) fn opening(&mut self, index: Index, pending: PendingAttach) {
         self.opening.insert(index, pending.owner(), pending);
     }

@@ -388,9 +388,10 @@ impl Timers {
                 return Some(identity);
             }
 
-            // The session's expiry was postponed for its subject's (user's) other sessions, or that
-            // postponement has just ended. In the second case the timer goes back to its incident's
-            // queue, where further reconnects may postpone it again.
+            // The timer has fired, but the session does not expire yet. If `held_until` is set,
+            // other sessions of the same subject (user) are still reconnecting, and the timer waits
+            // until then. Otherwise such a wait has just ended. The timer then rejoins those of all
+            // sessions that the same incident cut off, whose reconnects may postpone it again.
             self.insert(identity, Timer { held_until, ..timer });
         }
     }
@@ -483,8 +484,8 @@ impl Timers {
         }
     }
 
-    /// Stops waiting for the slow heartbeats of a server's clients, because an advisory shows that
-    /// the same process is still running.
+    /// Stops giving a server's clients extra time to notice that the server has frozen. The server
+    /// has sent an advisory (a status announcement), which shows that the same process still runs.
     fn end_silence(&mut self, now: Instant, process: (NodeId, u32)) {
         for (incident, crowd) in &mut self.crowds {
             if now.since(incident.at) <= Advisory::INTERVAL + WINDOW {
@@ -536,8 +537,9 @@ impl Timers {
         self.mass.filter(|(_, confirmed)| now.since(*confirmed) < 2 * WINDOW)
     }
 
-    /// Starts or continues a mass disconnect, and keeps its sessions for `MAX_HOLD_GRACE_PERIODS`
-    /// grace periods from now, even if no client has reconnected yet.
+    /// Records that a mass disconnect (many users losing their connections at once) has begun or
+    /// continues. The sessions that it cut off do not expire for `MAX_HOLD_GRACE_PERIODS` grace
+    /// periods from now, even if no client has reconnected yet.
     ///
     /// While the disconnects continue, the postponement is renewed once per [`WINDOW`].
     fn confirm_mass(&mut self, now: Instant) {
@@ -755,9 +757,9 @@ impl Timer {
 ///
 /// A higher number lets a slower trickle of reconnects keep postponing the expiry.
 const SESSIONS_PER_RETURN: usize = 20;
-/// Once enough clients have reconnected, an incident's other sessions are kept from then on for
-/// this multiple of the time for which the latest client was away, up to
-/// [`MAX_HOLD_GRACE_PERIODS`].
+/// When enough clients have reconnected after an incident, the expiry of its remaining sessions is
+/// postponed. The postponement lasts this many times as long as the latest client was disconnected,
+/// but at most [`MAX_HOLD_GRACE_PERIODS`] grace periods.
 const HOLD_PER_ABSENCE: u32 = 3;
 /// The longest single postponement of an incident's sessions, in grace periods. One would be too
 /// short, because the last clients to reconnect have the longest backoff.

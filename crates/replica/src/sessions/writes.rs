@@ -16,9 +16,11 @@ use crate::LinkId;
 use crate::command::{Command, Generation, Write};
 use crate::consensus::ids::Epoch;
 
-/// The maximum number of pending writes per client on one server, and of requests that wait for one
-/// connection's session. It is a multiple of a client's limit on writes in flight, because each of
-/// the client's earlier connections may have left that many behind.
+/// The maximum number of pending writes per client on one server. It also limits how many requests
+/// of one connection may wait for that connection to get its session.
+///
+/// The value is a multiple of `limits::WINDOW`, the number of writes that a client may have in
+/// flight, because each of the client's earlier connections may have left that many pending.
 pub(crate) const MAX_PENDING: usize = 4 * limits::WINDOW;
 
 /// The pending writes of each client, in arrival order.
@@ -154,9 +156,11 @@ impl Writes {
     }
 }
 
-/// Called when the pending write `gone` is removed. A leader may still apply the copies of it that
-/// were already forwarded. Their number is therefore added to each retry of the same request that
-/// is pending on the client's other connections.
+/// Adds the number of times that the removed write `gone` was forwarded to a leader to the count of
+/// each retry of it in `others`, the client's remaining pending writes.
+///
+/// A leader may still apply those forwarded copies, so a retry that is pending on another of the
+/// client's connections must count them too.
 fn inherit_attempts(others: &mut VecDeque<PendingWrite>, gone: &PendingWrite) {
     for other in others.iter_mut().filter(|other| other.request == gone.request) {
         other.attempts += gone.attempts;

@@ -107,9 +107,11 @@ fn text(bytes: &[u8]) -> Result<Option<String>, String> {
     Ok(None)
 }
 
-/// Whether the bytes contain `LETTER_RUN` consecutive characters of alphabetic scripts, each
-/// encoded in `width` bytes. Only little-endian is tried, at every offset, because big-endian text
-/// looks like little-endian text that starts a few bytes later.
+/// Whether the bytes look like text whose characters take `width` bytes each: they contain
+/// `LETTER_RUN` consecutive printable characters of ASCII or of alphabetic scripts.
+///
+/// Only little-endian byte order is tried, but at every offset. That finds big-endian text too,
+/// because it looks like little-endian text that starts a few bytes later.
 fn has_letter_run(bytes: &[u8], width: usize) -> bool {
     let is_letter = |unit: &[u8]| {
         let code = unit.iter().rev().fold(0, |code, byte| code << 8 | u32::from(*byte));

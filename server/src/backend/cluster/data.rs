@@ -296,9 +296,9 @@ impl Unfinished {
         })
     }
 
-    /// Like [`Self::finish_with`], for the `rollcall` command. If another cluster's backup is at
-    /// the target path, it is renamed instead of overwritten, and its new path is passed to
-    /// `on_kept`.
+    /// Completes the backup file like [`Self::finish_with`], for the `rollcall` command. If the
+    /// target path already holds another cluster's backup, that older file is renamed instead of
+    /// overwritten, and its new path is passed to `on_kept`.
     #[doc(hidden)]
     pub fn finish_reporting(
         self,
@@ -395,8 +395,8 @@ pub(crate) fn safe_next_number(next: u64, age: u64) -> Option<u64> {
     (number <= NUMBERS_END).then_some(number)
 }
 
-/// An upper bound on the sequence numbers issued per millisecond: twice the highest rate measured,
-/// with clients taking 10,000 per request.
+/// An upper bound on the sequence numbers that a cluster issues per millisecond. It is twice the
+/// highest measured rate, which clients reached by requesting 10,000 numbers at a time.
 const NUMBERS_PER_MILLISECOND: u64 = 1_000_000;
 /// The minimum gap in sequence numbers after a restore, to allow for clock errors.
 const MIN_SEQUENCE_GAP: u64 = 1_000_000_000;

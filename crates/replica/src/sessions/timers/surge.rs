@@ -51,8 +51,9 @@ impl Surge {
         let absent = self.absent.len();
         let observed = now.since(self.started).saturating_sub(WINDOW).min(HISTORY);
         let is_unusual = if observed < WINDOW {
-            // The usual rate of disconnects is not known yet. Losing half of all users within one
-            // window is never normal, so that serves as the threshold.
+            // This server has not counted disconnects for long enough to know their usual rate.
+            // Until it has, they count as unusual if at least half of all users have lost their
+            // connections within the period `WINDOW`, because that is never normal.
             2 * absent >= all
         } else {
             let usual = self.earlier.len() as f64 * WINDOW.div_duration_f64(observed);

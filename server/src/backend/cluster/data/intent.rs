@@ -1,5 +1,6 @@
-//! The choices that a restore or a resume needs from the operator, because no default suits
-//! everybody. They become part of the replicated state.
+//! The choices that the operator must make for `rollcall restore` or `rollcall resume`, such as
+//! whether earlier JWTs stay valid. No default suits everybody. The choices become part of the
+//! replicated state.
 
 use std::time::Duration;
 

@@ -130,8 +130,9 @@ impl Source {
         Err(self.unusable(seal, MISSING_PART))
     }
 
-    /// Whether a running cluster may be deleting this backup's files, because it has stored a newer
-    /// backup and does not retain this one under `backup_keep_s`.
+    /// Whether a running cluster may be deleting this backup's files. That is so if the cluster has
+    /// stored a newer backup, and is not keeping this one under `backup_keep_s`, the setting for
+    /// how long replaced backups are kept.
     pub fn is_replaced(&self, loaded: &Loaded) -> Result<bool, DataError> {
         let catalog = self.catalog(loaded.seal)?;
         let is_kept = catalog.longest_keep_s() > 0 && catalog.is_complete(loaded.seal);
@@ -313,11 +314,12 @@ impl Loaded {
         (READ_BYTES / largest).clamp(1, READS) as usize
     }
 
-    /// The archive folders that the backup's cluster wrote to before its last one, the most recent
-    /// first.
+    /// The earlier folders in the archive's storage that the backed-up cluster wrote to, the most
+    /// recent first. The folder that it used when this backup was taken is not included.
     ///
-    /// A restore makes a cluster switch to a new folder. A folder that was left for that reason is
-    /// paired with the time of the backup that was restored, in Unix milliseconds.
+    /// A restore makes a cluster switch to a new folder. If the cluster left a folder for that
+    /// reason, the folder is paired with the time at which the restored backup was taken, in Unix
+    /// milliseconds.
     pub fn ancestors(&self) -> impl Iterator<Item = (String, Option<u64>)> {
         let old = self.directory.database().archive_status().old_folders.into_iter().rev();
         old.map(|OldFolder { folder, backup_at_ms, .. }| (folder.to_string(), backup_at_ms))
