@@ -1,4 +1,5 @@
-// Polls the status with the operator's credential. The console's own connection may have fewer permissions.
+// Polls the server's status with the operator's credential. The console's WebSocket connection may have fewer
+// permissions, and the status that it receives then omits some problems.
 
 import { everySecond } from "./time.js";
 

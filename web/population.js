@@ -1,5 +1,5 @@
-// Decides whether a cluster has too many users for the console to download unasked. The client hands over the whole
-// list at once, which blocks the page for about 10 ms per 1,000 users.
+// Decides whether a cluster has so many online users that the console should download their list only on request. The
+// client library delivers the whole list at once, which blocks the page for about 10 ms per 1,000 users.
 
 import { PAGE } from "./room_index.js";
 

@@ -1,4 +1,5 @@
-// The open room: its figures, its members, the forms that send to it, and the subscription that feeds its panels.
+// The console's view of the selected room: its statistics, its members, the forms that send to the room, and the
+// subscription that supplies the view's panels with data.
 
 import { reason, submits } from "./call.js";
 import { count, el, plural, setText, userText } from "./dom.js";
@@ -31,7 +32,9 @@ export class Room {
   #name = null;
   /** @type {Feed | null} */
   #feed = null;
-  /** Counts the times that a room was opened, so that late responses are ignored. */
+  /**
+   * Increases whenever the view opens or closes a room. A response is ignored if this has changed since its request.
+   */
   #visit = 0;
   #isReading = false;
   /** Whether subscribing failed for a temporary reason. */

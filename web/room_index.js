@@ -49,7 +49,7 @@ export class RoomIndex {
   largestAsOf = 0;
 
   #sources;
-  /** Whether the console's own connection may not read usage. */
+  /** Whether the server has refused (`forbidden`) to report the rooms' usage statistics on the console's WebSocket. */
   #isForbidden = false;
   /** @type {{ path: string, at: number, asOf: number } & ReturnType<typeof byRoom> | null} */
   #ranking = null;
@@ -78,7 +78,7 @@ export class RoomIndex {
     );
   }
 
-  /** Whether `members` is empty only because the users are not loaded. */
+  /** Whether `members` is empty only because the console has put off downloading a large cluster's online users. */
   get isDeferred() {
     return this.#sources.isDeferred();
   }

@@ -15,8 +15,9 @@ pub const DEVICE_BYTES: usize = 64;
 pub const CLIENT_ID_BYTES: usize = 64;
 /// Maximum size of `meta` as compact JSON, in bytes.
 pub const META_BYTES: usize = 1024;
-/// Maximum size of the `meta` that holds a Pusher member's `user_info`, in bytes. Only log format 5
-/// and later can store more than [`META_BYTES`].
+/// Maximum size, in bytes, of a registration's `meta` if it holds the `user_info` (profile data) of
+/// a member of a Pusher presence channel. Only format 5 and later of the replicated log can store
+/// more than the ordinary limit, [`META_BYTES`].
 pub const LARGE_META_BYTES: usize = 17 * 1024;
 /// Maximum nesting depth of `meta` and `data`, so that every client's JSON parser can read them.
 pub const META_DEPTH: usize = 32;
@@ -28,9 +29,11 @@ pub const DATA_BYTES: usize = 16 * 1024;
 pub const ONE_SHOT_BYTES: usize = 64 * 1024;
 /// Maximum writes in a one-shot `POST`, in which a closing page sends its last requests.
 pub const ONE_SHOT_WRITES: usize = 512;
-/// The default of the server setting `session_messages_s`, which `Welcome` omits.
+/// The default of the server setting `session_messages_s`, the limit on one session's messages per
+/// second. `Welcome` states the limit only if it differs from this default.
 pub const SESSION_MESSAGES_S: u64 = 50;
-/// The highest value of the server setting `data_bytes`.
+/// The highest allowed value of the server setting `data_bytes`, which limits the size of a
+/// message's `data`, in bytes.
 pub const MAX_DATA_BYTES: usize = 128 * 1024;
 /// Maximum number of history messages that a subscription can start with.
 pub const MESSAGES: u32 = 1000;
@@ -42,7 +45,8 @@ pub const REACTION_KEY_BYTES: usize = 32;
 /// reaction key (such as an emoji), and each name of a user who reacted with it, counts as its
 /// length plus one.
 pub const REACTION_BYTES: usize = 16 * 1024;
-/// Maximum size of one message's reactions as JSON from log format 8, in bytes.
+/// Maximum size of one message's reactions, measured as JSON, in bytes. This limit applies in
+/// format 8 and later of the replicated log.
 pub const REACTION_JSON_BYTES: usize = 96 * 1024;
 /// Maximum names of reacting users that the summary of a message's reactions lists for one reaction
 /// key, such as an emoji.
@@ -69,7 +73,8 @@ pub const COMMIT_CHANGES: usize = 1000;
 /// Maximum changes in one commit that increment a number in room state. The cluster stores the
 /// resulting numbers, so that a retry of the commit gets the same response.
 pub const COMMIT_INCREMENTS: usize = 100;
-/// The largest magnitude of an increment and of its result: 2^53−1, as for [`REQUEST_ID`].
+/// The largest magnitude of an increment of a number in room state, and of its result: 2^53−1, the
+/// largest integer that every JSON parser represents exactly.
 pub const SAFE_INTEGER: u64 = (1 << 53) - 1;
 /// Maximum state entries that one session has set as `ephemeral`, so that they are deleted when the
 /// session ends.

@@ -66,8 +66,8 @@ enum Server {
 }
 
 impl Server {
-    /// Chooses the server for `compare`. With `--write`, the results are published, so they must
-    /// describe the binary of the packages.
+    /// Chooses the Rollcall binary that the `compare` benchmark measures. With `--write`, the
+    /// results are published, so the binary must be built like the one in the release packages.
     fn to_compare(args: &[String], named: Option<PathBuf>) -> Self {
         if args.iter().any(|arg| arg == "--write") {
             return Self::Shipped;
@@ -95,7 +95,8 @@ fn compare(workspace: &Workspace, args: Vec<String>) -> Result<ExitCode> {
     let server = Server::to_compare(&args, std::env::var_os("ROLLCALL_BIN").map(PathBuf::from));
     let mut program = figures::comparison(&server.path(workspace)?);
     if !args.iter().any(|arg| ["--help", "-h", "--list"].contains(&arg.as_str())) {
-        // The server embeds whichever browser client was built last, and `page-load` measures it.
+        // Build the browser client first. The server embeds whichever build of that client is the
+        // latest, and the `page-load` workload measures the embedded client.
         web::run(workspace)?;
         server.build(workspace)?;
         for server in ["redis-server", "nats-server", "etcd"] {

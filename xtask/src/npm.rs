@@ -118,7 +118,8 @@ const ENTRIES: [(&str, &str); 7] = [
 
 const COMMONJS: [&str; 4] = ["library.cjs", "react_yjs.cjs", "select.cjs", "yjs.cjs"];
 
-/// The pages that this package has besides those of every client package.
+/// The documentation pages that the npm package includes in addition to those that every client
+/// package includes.
 const PAGES: [&str; 6] = [
     "docs/clients/elements.md",
     "docs/clients/react.md",

@@ -261,7 +261,8 @@ pub(crate) fn postgresql(workspace: &Workspace) -> Result {
     Ok(())
 }
 
-/// Installs the oldest PostgreSQL that the outbox supports, if possible.
+/// If micromamba is available, installs PostgreSQL 13. That is the oldest version supported by the
+/// outbox, the feature that publishes the messages which applications leave in a database table.
 pub(crate) fn oldest_postgresql(workspace: &Workspace) -> Result {
     let prefix = workspace.root.join("target/tools/postgresql");
     if prefix.join("bin/initdb").is_file() || !on_path("micromamba") {
@@ -283,7 +284,8 @@ pub(crate) fn proxies(workspace: &Workspace) -> Result {
         server(workspace, "the keep-alive test", program)?;
     }
 
-    // Install a newer Caddy too, because Debian's lacks `stream_close_delay`.
+    // Install a newer Caddy too. Debian's version lacks the `stream_close_delay` option, without
+    // which a reload of Caddy's configuration closes every WebSocket.
     let prefix = workspace.root.join("target/tools/caddy");
     if prefix.join("bin/caddy").is_file() || !on_path("micromamba") {
         return Ok(());

@@ -65,7 +65,8 @@ fn build(workspace: &Workspace) -> Result<Files> {
     *download = Script::parse("download.js", str::from_utf8(download)?)?.replace(&location)?.into();
     let mut bundler = Bundler::new(&modules);
     let standalone = with_types(&bundler.bundle("node.js")?);
-    // The served bundle loads the HTTP fallback on demand.
+    // The client bundle that the server serves loads the HTTP fallback only when it is needed, so
+    // build the fallback as a separate file.
     let polling = bundler.bundle("transport/polling.js")?.into_bytes();
     let polling_name = hashed_name("polling", &polling, "js");
     let location = [("\"./polling.js\"".to_owned(), format!("\"./{polling_name}\""))];
@@ -135,7 +136,8 @@ fn add_sources(dir: &Path, prefix: &str, files: &mut Files) -> Result {
     Ok(())
 }
 
-/// Adds the directive that tells some runtimes where a module's types are.
+/// Prepends a `@ts-self-types` comment to a JavaScript module. Some runtimes use that comment to
+/// find the module's type declarations, `rollcall.d.ts`.
 fn with_types(code: &str) -> Vec<u8> {
     format!("// @ts-self-types=\"./rollcall.d.ts\"\n{code}").into()
 }
@@ -197,7 +199,9 @@ fn bindings(module: &Path) -> Result<Files> {
         .map_err(describe)?;
     let inline = output.snippets().values().any(|list| !list.is_empty());
     if inline || !output.local_modules().is_empty() {
-        // Inline JavaScript snippets would also have to be served and packaged.
+        // Refuse JavaScript that the Rust code embeds through wasm-bindgen. Such snippets become
+        // extra files, which the server would have to serve and the npm package would have to
+        // include.
         return Err("client-wasm brings inline JavaScript; put it into client-wasm/js".into());
     }
     let types = output.ts().and_then(|types| types.split_once("export type InitInput ="));

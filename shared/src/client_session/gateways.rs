@@ -20,7 +20,8 @@ use crate::wire::Member;
 /// the client's servers are gateways that send it the complete list of gateways.
 #[derive(Debug, Default)]
 pub(super) struct Gateways {
-    /// The seed of this client's ranking.
+    /// The random seed from which this client derives its own order of preference among the
+    /// gateways.
     salt: u64,
     /// Whether none of the configured URLs belongs to one particular gateway. A configured URL may
     /// then lead to a load balancer, which keeps working after all listed gateways are gone.
@@ -127,8 +128,9 @@ impl Session {
         self.servers.gateways.is_some() && self.has_responsive_link()
     }
 
-    /// Closes the connections to gateways that are not in use, because they have lost the primary
-    /// role or never got it.
+    /// Closes the connections to gateways that the client does not use, because they are no longer
+    /// its primary connection or never were. A responsive connection stays open while it still owes
+    /// a response.
     pub(super) fn close_surplus_gateways(&mut self) {
         for link in self.link_ids() {
             let is_unused = self.path(link).is_some() && !self.is_in_use(link);
@@ -208,9 +210,11 @@ impl Session {
         }
     }
 
-    /// Tries to reach a gateway that has its store. The attempts alternate between the listed
-    /// gateways and the configured URLs, which may lead to a gateway that has started since the
-    /// outage began.
+    /// Tries to reach another gateway, because the current one has lost its log store. `search` is
+    /// the number of this attempt.
+    ///
+    /// The attempts alternate between the listed gateways and the configured URLs, which may lead
+    /// to a gateway that has started since the outage began.
     fn escape(&mut self, search: u32) {
         match self.servers.next(false, |reachability| reachability != Reachability::Unknown) {
             Some((at, index)) if search & 1 == 0 && at <= self.now => self.open_server(index),

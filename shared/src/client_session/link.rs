@@ -86,7 +86,8 @@ impl Ready {
         }
     }
 
-    /// Whether the server is a gateway that lists all others.
+    /// Whether the server is a gateway that sends the client the complete list of gateways. Such a
+    /// gateway includes `max_connections` in its `Welcome`.
     pub(super) fn lists_gateways(&self) -> bool {
         field_in::<u64>(&self.welcome, "max_connections").is_some()
     }
@@ -100,8 +101,8 @@ pub(super) fn field_in<T: Json>(welcome: &str, name: &'static str) -> Option<T> 
 /// (active), or the longer interval of an unused standby connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Role {
-    /// The connection is switching from the slower standby heartbeat to the active role. The
-    /// response to this `Ping`, or to a later one, confirms the switch.
+    /// The connection is switching from the slower standby heartbeat back to the normal interval.
+    /// The response to the `Ping` with this id, or to a later one, confirms the switch.
     Activating(RequestId),
     Active,
     Standby,

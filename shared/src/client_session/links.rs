@@ -21,8 +21,8 @@ use crate::json::Json as _;
 use crate::wire::{ErrorCode, Greeting, Hello, Member, Request, RequestKind, VERSION, tag};
 
 impl Session {
-    /// Makes the session ask for a longer heartbeat interval. Each connection uses the one that its
-    /// server grants.
+    /// Makes the session ask the servers for a longer heartbeat interval. Each connection uses the
+    /// interval that its server grants, which may differ from the requested one.
     #[doc(hidden)]
     #[must_use]
     pub fn heartbeat_interval(mut self, interval: Option<Duration>) -> Self {
@@ -160,8 +160,9 @@ impl Session {
             if self.primary == Some(id) {
                 self.welcome = Some(text.into());
             }
-            // An anonymous client, which can only read public rooms, gets its server-side session
-            // only once it sends a token.
+            // An anonymous client, which can only read public rooms, has no session on the servers,
+            // and its session number is 0. It gets a session once it sends a token, so record the
+            // session from the `Welcome` that answers that token.
             if self.cluster_session.as_ref().is_some_and(|known| known.number.0 == 0) {
                 self.handle_session(id, greeting);
             }
@@ -287,7 +288,8 @@ impl Session {
         self.end(Error::new(reason, &message));
     }
 
-    /// Handles the loss of a connection that the other side has ended, perhaps with many others.
+    /// Handles the loss of a connection that the remote side has closed. Many other clients may
+    /// have lost their connections at the same moment.
     pub(super) fn handle_remote_close(&mut self, id: LinkId, cause: &str) {
         let was_healthy = self.is_link_healthy(id);
         self.handle_link_lost(id, cause);

@@ -64,8 +64,9 @@ pub(super) struct Path {
     pub(super) is_in_outage: bool,
     /// Until when the server counts as busy, because it has refused a write for that reason.
     pub(super) overloaded_until: Instant,
-    /// The time of the latest input. [`Path::poll_timeout`] returns no earlier time, because the
-    /// session would take a long overdue timer as a sign that the device has slept.
+    /// When data last arrived on this connection, or the urgency of its `Ping`s was last raised.
+    /// [`Path::poll_timeout`] returns no earlier deadline, because the session would take a long
+    /// overdue timer as a sign that the device has slept.
     updated_at: Instant,
 }
 
@@ -151,7 +152,8 @@ enum Timer {
     Heartbeat,
     /// The response to the oldest unanswered `Ping` is late.
     Probe,
-    /// The oldest probe is so late that even a slow line would have delivered its response.
+    /// The oldest unanswered `Ping` is so late that even a slow network would have delivered its
+    /// response.
     Stall,
     /// A request that another server has answered is still unanswered here.
     Overtaken,
@@ -462,8 +464,8 @@ impl Path {
         now < self.silence.since + self.period() + self.heartbeat
     }
 
-    /// Whether the silence is longer than a slow line explains, so that the server may have closed
-    /// the connection.
+    /// Whether the connection has been silent for longer than a slow network explains, so that the
+    /// server may have closed it.
     pub(super) fn may_have_closed(&self, now: Instant) -> bool {
         let longest = self.call_timeout.min(self.heartbeat * 2);
         !self.is_punctual(now) && self.silence.tested_at.is_none_or(|at| at + longest <= now)
@@ -540,7 +542,8 @@ const MAX_HEARTBEAT: Duration = Duration::from_secs(300);
 /// connection. It exceeds the limits on calls and subscriptions together.
 const MAX_TRACKED: usize = 4096;
 /// A message of up to this size is too small to explain a late response as an upload or download in
-/// progress. Even on the slowest supported network, it takes less than [`MIN_TIMEOUT`].
+/// progress. Even on the slowest supported network, it is transferred within [`MIN_TIMEOUT`], the
+/// shortest time after which a response counts as late.
 const SMALL_BYTES: usize = 512;
 /// The most bytes that may have to cross the network before the receiver sees any progress, because
 /// they are delivered only as a whole: one TLS record, or one message of the default size limit.

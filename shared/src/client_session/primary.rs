@@ -126,8 +126,9 @@ impl Session {
         links[self.random.below(links.len() as u64) as usize]
     }
 
-    /// Gives each candidate connection with a measured latency one random chance to replace the
-    /// primary connection.
+    /// Randomly chooses the primary connection: `current`, or one of `candidates` that has a
+    /// measured latency and has not taken part in such a draw yet. The n-th candidate to take part
+    /// wins with probability 1/n, which spreads the clients evenly over the servers.
     fn draw(&mut self, current: LinkId, candidates: &[LinkId]) -> LinkId {
         let had_chance = |id: &&LinkId| {
             self.links.get(id).and_then(Link::ready).is_some_and(|ready| ready.had_chance)

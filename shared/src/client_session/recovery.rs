@@ -198,8 +198,8 @@ impl Session {
     }
 
     /// Records a final response on `link`. If the request was first sent on another connection,
-    /// that other connection is marked as *overtaken*. That can make it fail, as described at
-    /// [`Path::handle_overtaken`].
+    /// that other connection is marked as *overtaken*. A connection that is overtaken twice in a
+    /// row counts as failed (see [`Path::handle_overtaken`]).
     pub(super) fn note_served(&mut self, link: LinkId, id: RequestId) {
         self.path_mut(link).into_iter().for_each(|path| path.set_refused(None));
         let first = self.in_flight.get(id).and_then(|pending| pending.awaited_on.first().copied());
@@ -334,7 +334,8 @@ impl Session {
     }
 
     /// Whether a working connection still owes the response to this request. Sending the request
-    /// again then counts against the [budget for duplicates](super::copies).
+    /// again then creates a duplicate, and counts against the [limit on duplicates](super::copies),
+    /// which keeps them from adding load to a busy cluster.
     pub(super) fn is_copy(&self, pending: &Pending) -> bool {
         let is_working = |path: &Path| path.is_working(self.now);
         pending.awaited_on.iter().any(|link| self.path(*link).is_some_and(is_working))

@@ -69,8 +69,9 @@ impl Session {
         }
     }
 
-    /// Counts a received payload towards the connection's download, and sends a probe if one is
-    /// due.
+    /// Adds the size of a received message to the connection's record of its current download.
+    /// Sends a `Ping` if one is due to keep the connection open and to measure the download's
+    /// speed.
     pub(super) fn note_received(&mut self, link: LinkId, bytes: usize) {
         let now = self.now;
         if self.ready_mut(link).is_some_and(|ready| ready.path.handle_message(now, bytes)) {

@@ -83,8 +83,9 @@ impl Server {
         &self.urls[0]
     }
 
-    /// Whether this entry of the server list is a temporary one, which stands for one
-    /// discovery attempt (see [`super::discovery`]).
+    /// Whether this entry of the server list is a temporary one. Such an entry stands for one extra
+    /// connection attempt through a configured URL, which may lead to any server behind a load
+    /// balancer (see [`super::discovery`]).
     fn is_discovery(&self) -> bool {
         self.node.is_none() && self.seeds.is_empty()
     }
@@ -161,8 +162,8 @@ impl Servers {
         if self.gateways.is_some() { Topology::Gateways } else { Topology::Servers(self.len()) }
     }
 
-    /// The time and index of the server to try next. `reached` is whether the session has a primary
-    /// connection.
+    /// When the next connection attempt is due, and the list index of the server to try. `reached`
+    /// is whether the session has a primary connection.
     pub(super) fn next(
         &self,
         reached: bool,
@@ -246,7 +247,8 @@ impl Servers {
         &self.all[index]
     }
 
-    /// Lets a random server win a tie in [`Servers::next`].
+    /// Rotates the server list by a random amount. If several servers are equally due for a
+    /// connection attempt, [`Servers::next`] picks the first in the list, which is then random.
     pub(super) fn rotate(&mut self, random: &mut Random) {
         let first = random.below(self.all.len() as u64);
         self.all.rotate_left(first as usize);

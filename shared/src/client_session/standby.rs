@@ -10,8 +10,9 @@ use super::{LinkId, Session};
 use crate::id::RequestId;
 
 impl Session {
-    /// Chooses whether the next `Ping` requests the active or the standby role, and returns its
-    /// `standby` field.
+    /// Chooses which heartbeat interval the next `Ping` on `link` requests, and returns that
+    /// `Ping`'s `standby` field: `true` for the slower interval of an unused connection, `false`
+    /// for the normal interval, or `None` to request no change.
     pub(super) fn choose_role(&mut self, link: LinkId) -> Option<bool> {
         let primary = self.primary.and_then(|id| self.links.get(&id)).and_then(Link::ready);
         let is_covered = primary.is_some_and(|it| {

@@ -19,7 +19,8 @@ pub(super) struct Tokens {
     current: Option<CachedToken>,
     /// The last token that a server accepted. It is kept until a server has accepted its successor.
     previous: Option<CachedToken>,
-    /// How long after a server accepted the last token that token was due for renewal.
+    /// The time from a server's acceptance of the most recently accepted token until that token's
+    /// scheduled renewal. It serves as an estimate for a new token whose lifetime is not known yet.
     period: Option<Duration>,
     /// The id of the newest call of the token callback.
     last_call: u64,
@@ -90,8 +91,9 @@ impl Tokens {
         self.calls.retain(|call| call.id == self.last_call && self.deadline.is_some());
     }
 
-    /// Resets the timeout of the token callback, which grows after timeouts. The running call and
-    /// the next one get no more than the default.
+    /// Resets the time for which the session waits for the application's token callback. That time
+    /// grows whenever a call of the callback times out. After the reset, the running call and the
+    /// next one get no more than the default timeout.
     pub(super) fn reset_wait(&mut self, now: Instant) {
         self.timeouts = 0;
         self.deadline = self.deadline.map(|at| at.min(now + CALLBACK_TIMEOUT));

@@ -20,8 +20,8 @@ objects! {
         /// Whether to notify the client of membership changes
         /// ([`MembersChanged`](super::MembersChanged)).
         pub members: Option<bool>,
-        /// A longer heartbeat interval for this connection, in milliseconds. `Welcome` states the
-        /// result.
+        /// A longer heartbeat interval that the client requests for this connection, in
+        /// milliseconds. `Welcome` states the interval that the server has granted.
         pub heartbeat_ms: Option<u64>,
     }
 
@@ -77,8 +77,9 @@ objects! {
         /// Whether this server accepts a closing page's last requests in one `POST`. It is absent
         /// if the HTTP fallback is off.
         pub one_shot: Option<bool>,
-        /// How many of `members` to connect to. A gateway sends it in response to a `Hello` with
-        /// `gateways`.
+        /// The most servers, among those listed in `members`, that the client should be connected
+        /// to. A gateway sends this field if the client's `Hello` asked for the list of all
+        /// gateways (`gateways: true`).
         pub max_connections: Option<u64>,
         /// Whether many clients are connecting to this server. A client should then wait before it
         /// opens standby connections.
@@ -108,21 +109,22 @@ objects! {
         pub rooms: Option<Vec<String>>,
         /// Whether the client may revoke tokens.
         pub revoke: Option<bool>,
-        /// Rooms in which the client may send any message as a member, whatever their rule's
-        /// `members_send`.
+        /// Rooms in which the client may send any message as a member, even if the room's
+        /// configuration rule restricts what members may send (`members_send`).
         pub send: Option<Vec<String>>,
-        /// For each room pattern, the state keys that the client may write as a member, in addition
-        /// to those that the rule's `members_write` allows.
+        /// For each room pattern, the state keys that the client may write as a member. They add to
+        /// the keys that the room's configuration rule lets all members write (`members_write`).
         pub write: Option<KeyPatterns>,
-        /// Rooms in which the client may edit and delete its own messages, whatever their rule's
-        /// `members_edit`.
+        /// Rooms in which the client may edit and delete its own messages, even if the room's
+        /// configuration rule does not let authors do so (`members_edit`).
         pub edit: Option<Vec<String>>,
         /// Rooms in which the client may react as a member. If absent, it may react where it may
         /// send stored messages.
         pub react: Option<Vec<String>>,
         /// Further rooms that the client may join and read, grouped by its permissions as a member.
         pub room_groups: Option<Vec<RoomGroup>>,
-        /// Token subjects that the client may revoke and block without `revoke`.
+        /// Token subjects that the client may revoke and block even if it lacks the general
+        /// `revoke` permission.
         pub revoke_users: Option<Vec<String>>,
         /// Whether the client may read `/metrics` without `admin`.
         pub metrics: Option<bool>,
@@ -133,15 +135,16 @@ objects! {
     pub struct RoomGroup {
         /// The rooms, as literal names.
         pub rooms: Vec<String>,
-        /// Whether the client may send any message, whatever the rule's `members_send`.
+        /// Whether the client may send any message in these rooms, even if a room's configuration
+        /// rule restricts what members may send (`members_send`).
         pub send: Option<bool>,
-        /// Whether the client may edit and delete its own messages, whatever the rule's
-        /// `members_edit`.
+        /// Whether the client may edit and delete its own messages in these rooms, even if a room's
+        /// configuration rule does not let authors do so (`members_edit`).
         pub edit: Option<bool>,
         /// Whether the client may react. If absent, the token's other permissions decide.
         pub react: Option<bool>,
-        /// Patterns for the state keys that the client may write, in addition to the rule's
-        /// `members_write`.
+        /// Patterns for the state keys that the client may write in these rooms. They add to the
+        /// keys that a room's configuration rule lets all members write (`members_write`).
         pub write: Option<Vec<String>>,
     }
 
@@ -194,7 +197,8 @@ objects! {
         pub heartbeat_ms: u64,
         /// Time until the token expires, in milliseconds; absent if it never expires.
         pub token_expires_in_ms: Option<u64>,
-        /// The oldest earlier session of this client whose write results the cluster has kept.
+        /// The number of the oldest earlier session of this client whose write results the cluster
+        /// still stores, so that it can answer retries of those writes.
         pub results_since: Option<SessionNumber>,
     }
 
@@ -205,15 +209,16 @@ objects! {
         pub node: NodeId,
         /// All servers of the cluster.
         pub members: Vec<Member>,
-        /// The gateways that have started since this connection's last list, and so need clients.
+        /// The gateways that have started since the server last sent the list of gateways on this
+        /// connection. Being new, they need clients to move to them.
         pub joined: Option<Vec<NodeId>>,
     }
 
     /// Payload of `ServerLost`.
     #[non_exhaustive]
     pub struct ServerLost {
-        /// The id of the server that may have failed. A client that uses it should probe it before
-        /// moving.
+        /// The id of the server that may have failed. A client that is connected to that server
+        /// should test the connection with a `Ping` before it moves to another server.
         pub node: NodeId,
     }
 

@@ -29,11 +29,13 @@ pub struct Incoming<'a> {
     pub after: Option<RequestId>,
     /// For `Hello`: the preferred size of the parts of large responses, in bytes.
     pub part_bytes: Option<usize>,
-    /// For `Hello`: whether the client accepts the [compact envelope](super::compact).
+    /// For `Hello`: whether the client accepts the [compact envelope](super::compact), a shorter
+    /// encoding of the server's messages.
     pub compact: bool,
     /// For `Hello`: whether the client accepts [compact state events](super::compact::state).
     pub compact_state: bool,
-    /// For `Hello`: whether the client wants `Receiving` events while a large request arrives.
+    /// For `Hello`: whether the client wants `Receiving` events, with which the server reports that
+    /// a large request from the client is still arriving.
     pub upload_progress: bool,
     /// For `Hello`: whether the client wants `ServerLost` events.
     pub alarms: bool,

@@ -17,8 +17,8 @@ objects! {
     pub struct PublishedBatch {
         /// The revision of each published message, in the order of the request.
         pub revisions: Vec<Revision>,
-        /// `false` if the messages bypassed the log, in which case each revision is 0; otherwise
-        /// absent.
+        /// `false` if the messages were delivered as unordered messages, which bypass the
+        /// replicated log and all have the revision 0. Otherwise absent.
         pub ordered: Option<bool>,
     }
 
@@ -29,8 +29,8 @@ objects! {
         pub data: Data,
         /// `base64` if the message's `data` is a string that encodes bytes.
         pub encoding: Option<Encoding>,
-        /// `true` prevents the message's author from editing it afterwards, and `false` allows that
-        /// again. Either requires `publish`.
+        /// `true` prevents the message's author from editing the message afterwards, and `false`
+        /// allows that again. Setting either value requires the `publish` permission.
         pub lock: Option<bool>,
     }
 
@@ -42,8 +42,9 @@ objects! {
         pub counts: Vec<CountAfter>,
         /// The number of messages at which counting stops in each room, 1 to 100; defaults to 99.
         pub max: Option<u32>,
-        /// The reader's name, without a room. If the reader sent one of the room's recent messages,
-        /// only the messages after the newest such one are counted.
+        /// The name of the user whose unread messages are counted, without a room. If that user
+        /// sent one of a room's recent messages, only the messages after the user's newest one are
+        /// counted.
         pub by: Option<Username>,
         /// Whether to also report each room's `listeners`, the number of connections that subscribe
         /// to its messages.
@@ -78,8 +79,9 @@ objects! {
     pub struct Revoked {
         /// The subject's tokens issued before this time are refused, in Unix seconds.
         pub issued_before: u64,
-        /// The subject's static tokens, which still work: the first 8 digits of each one's key in
-        /// this server's `[auth.tokens]`. Absent if there is none.
+        /// The subject's static tokens, which the revocation does not affect. Each is given as the
+        /// first 8 hex digits of its SHA-256 hash, under which this server's configuration lists it
+        /// in `[auth.tokens]`. Absent if the subject has none.
         pub static_tokens: Option<Vec<String>>,
     }
 
@@ -97,8 +99,9 @@ objects! {
     pub struct Blocked {
         /// When the block ends, in Unix milliseconds.
         pub expires_at_ms: u64,
-        /// The subject's static tokens, which still work: the first 8 digits of each one's key in
-        /// this server's `[auth.tokens]`. Absent if there is none.
+        /// The subject's static tokens, which the block does not affect. Each is given as the first
+        /// 8 hex digits of its SHA-256 hash, under which this server's configuration lists it in
+        /// `[auth.tokens]`. Absent if the subject has none.
         pub static_tokens: Option<Vec<String>>,
     }
 
@@ -123,8 +126,8 @@ objects! {
         pub field: Option<String>,
         /// How long to wait before a retry, in milliseconds.
         pub retry_after_ms: Option<u64>,
-        /// Tells apart the causes that share a code, such as `archive_damaged`. The set is open:
-        /// treat an unknown value like `other`.
+        /// Distinguishes the causes that share an error code. An example is `archive_damaged`.
+        /// Later versions may add values, so treat an unknown value like `other`.
         pub reason: Option<String>,
     }
 }

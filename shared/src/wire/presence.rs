@@ -102,10 +102,12 @@ objects! {
         /// With `counts`: the number of messages at which counting stops in each room, 1 to 100;
         /// defaults to 99.
         pub max: Option<u32>,
-        /// With `counts`: the reader's name, without a room. If the reader sent one of the room's
-        /// recent messages, only the messages after the newest such one are counted.
+        /// For a request that counts messages (`counts`): the name of the user whose unread
+        /// messages are counted, without a room. If that user sent one of a room's recent messages,
+        /// only the messages after the user's newest one are counted.
         pub by: Option<Username>,
-        /// With `counts`: whether to also count each room's `listeners`.
+        /// For a request that counts messages (`counts`): whether to also report each room's
+        /// `listeners`, the number of connections that subscribe to its messages.
         pub listeners: Option<bool>,
     }
 
@@ -129,14 +131,15 @@ objects! {
         pub revision: Option<Revision>,
     }
 
-    /// A room that has members, or has messages in a listing with `usage`, or was named in
-    /// `counts`.
+    /// A room in the response to `GetRooms`. A listing has the rooms with members and, if the
+    /// request set `usage`, also those with only messages. A request that counts messages
+    /// (`counts`) gets the rooms that it named.
     #[non_exhaustive]
     pub struct Room {
         /// The room's name.
         pub room: RoomName,
-        /// The number of usernames in the room, without nested rooms. With `counts`, it is 0 unless
-        /// the client may read the room's presence.
+        /// The number of usernames in the room, without nested rooms. In the response to a request
+        /// that counts messages (`counts`), it is 0 unless the client may read the room's presence.
         pub members: u64,
         /// The room's retained messages and last activity, if the request had `usage`.
         pub usage: Option<RoomUsage>,
@@ -145,11 +148,12 @@ objects! {
         pub count: Option<u32>,
         /// `true` if there may be more messages than `count`; otherwise absent.
         pub at_least: Option<bool>,
-        /// If `count` is above 0 or has `at_least`: a marker at this revision would leave nothing
-        /// to count.
+        /// The revision to use as the read marker (the request's `after`) so that none of the
+        /// room's current messages is counted. Present only if `count` is above 0 or `at_least` is
+        /// set.
         pub last: Option<Revision>,
-        /// The revision of a message from `by`, if `count` starts after it and not after the
-        /// requested revision.
+        /// The revision of a message that the reader (the user in the request's `by`) sent. Present
+        /// only if counting started after that message instead of after the requested revision.
         pub own: Option<Revision>,
         /// The number of connections that receive exactly this room's messages, up to two seconds
         /// ago. Absent unless the request had `listeners`.

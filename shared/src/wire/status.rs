@@ -50,14 +50,17 @@ objects! {
         /// `archive_faults` instead. Absent if there are none.
         pub write_faults: Option<Vec<StatusWarning>>,
         /// The problems that need an operator but cause no writes to be refused, if there are any.
-        /// All but `store_unavailable`, `outbox_unavailable` and `rehearsal` require the same
-        /// permission as `version`.
+        ///
+        /// Any caller gets `store_unavailable`, `outbox_unavailable` and `rehearsal`. The others
+        /// require the `admin` permission, or `GetStatus` on a loopback server without
+        /// authentication.
         pub warnings: Option<Vec<StatusWarning>>,
-        /// On a gateway, the pending switch to a newer storage format. It requires the same
-        /// permission as `version`.
+        /// On a gateway, the pending switch to a newer storage format. Reading it requires the
+        /// `admin` permission, or `GetStatus` on a loopback server without authentication.
         pub format_switch: Option<FormatSwitch>,
         /// The time since the newest periodic backup was last known to contain every write, in
-        /// milliseconds. It requires the same permission as `version`.
+        /// milliseconds. Reading it requires the `admin` permission, or `GetStatus` on a loopback
+        /// server without authentication.
         pub backup_age_ms: Option<u64>,
     }
 
@@ -73,8 +76,8 @@ objects! {
         /// Whether the responding gateway has yet to read or write the log store's record of the
         /// gateways that may not support the new format.
         pub waiting_for_store: bool,
-        /// When the switch stops waiting for departed gateways, in Unix milliseconds. Absent while
-        /// an older gateway is running.
+        /// When the gateways stop delaying the switch of the storage format for gateways that have
+        /// left the cluster, in Unix milliseconds. Absent while an older gateway is running.
         pub until_ms: Option<u64>,
     }
 
@@ -158,10 +161,11 @@ objects! {
     pub struct Latency {
         /// The round trips to the connected peers.
         pub round_trips: Option<Vec<RoundTrip>>,
-        /// The time to sync the journal to disk, in microseconds.
+        /// The time to sync the journal, the server's on-disk copy of the replicated log, in
+        /// microseconds.
         pub sync_us: Option<u64>,
-        /// The time to read or write an object of the archive, in microseconds. Absent after a
-        /// failed request.
+        /// The time to read or write one object (a stored unit of archived messages or state) in
+        /// the archive's storage, in microseconds. Absent after a failed request to that storage.
         pub archive_us: Option<u64>,
         /// The time in which a gateway appends to its log store, in microseconds.
         pub store_us: Option<u64>,

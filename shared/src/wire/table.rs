@@ -121,7 +121,8 @@ macro_rules! objects {
     };
 }
 
-/// Emits the items after `=>` only if the last attribute is `#[non_exhaustive]`.
+/// Takes a struct's attributes, then `=>` and some Rust items. Emits the items only if the last of
+/// the attributes is `#[non_exhaustive]`.
 macro_rules! if_extensible {
     (#[non_exhaustive] => $($items:tt)*) => { $($items)* };
     (#[$($other:tt)*] $($rest:tt)*) => { if_extensible! { $($rest)* } };
@@ -329,8 +330,9 @@ macro_rules! requests {
         request_types! { $($(#[doc = $what])* $kind $(($payload))? => tag::$reply,)* }
 
         impl RequestKind {
-            /// Whether the request's payload has lists of objects. An error's `field` is then the
-            /// whole path to the invalid value, and not just a field name.
+            /// Whether the request's payload contains lists of objects. If such a request is
+            /// invalid, the error's `field` is the whole path to the invalid value. For other
+            /// requests, it is just a field name.
             pub(crate) const fn has_items(self) -> bool {
                 matches!(self, Self::Commit | Self::GetRooms)
             }

@@ -46,7 +46,8 @@ pub(crate) fn install(workspace: &Workspace, server: &Path) -> Result {
     Ok(fs::rename(copy, binary)?)
 }
 
-/// Builds with `-Cprofile-STAGE=PATH`, and returns the binary.
+/// Builds the server with the compiler flag `-Cprofile-{stage}={path}`, and returns the binary's
+/// path. The stage `generate` makes a binary that records a profile, and `use` optimizes with one.
 fn compile(
     workspace: &Workspace,
     stage: &str,
@@ -66,7 +67,8 @@ fn compile(
     Ok(workspace.target.join(host).join("release/rollcall"))
 }
 
-/// Runs the [`TRAINING`] workloads, and leaves each server's counts in `samples`.
+/// Runs the [`TRAINING`] benchmark workloads against the instrumented binary. Each server process
+/// writes its raw profile (how often its code ran) to the directory `samples`.
 fn train(workspace: &Workspace, instrumented: &Path, samples: &Path) -> Result {
     if samples.exists() {
         fs::remove_dir_all(samples)?;

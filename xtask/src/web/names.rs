@@ -83,7 +83,8 @@ fn rename_module_variables(script: &Script, nodes: &[Node<'_>]) -> Vec<Edit> {
     rename(script, uses.filter(|node| private.contains(script.text(*node))), free)
 }
 
-/// Gives each distinct name among `nodes` the next of `names`.
+/// Returns the edits that rename the identifiers in `nodes`. Each distinct old name gets the next
+/// new name from `names`.
 fn rename<'a>(
     script: &Script,
     nodes: impl Iterator<Item = Node<'a>>,
@@ -99,8 +100,8 @@ fn rename<'a>(
     nodes.map(edit).collect()
 }
 
-/// Letters, and then letters with a number, so that none is a keyword. Frequent letters compress
-/// best.
+/// Generates the short names: first single letters, then letters followed by a number, so that no
+/// name is a JavaScript keyword. Frequent letters come first, because they compress best.
 fn short_names() -> impl Iterator<Item = String> {
     let suffixes = std::iter::once(String::new()).chain((0_u64..).map(|number| number.to_string()));
     suffixes.flat_map(|suffix| LETTERS.chars().map(move |letter| format!("{letter}{suffix}")))

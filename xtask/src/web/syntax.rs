@@ -100,7 +100,8 @@ impl Script {
         Ok(code + &self.code[copied..])
     }
 
-    /// Removes top-level statements. Each text must be the start of one, in source order.
+    /// Returns the code without the top-level statements that begin with the texts in `starts`. The
+    /// texts must be in source order, and each must match a statement.
     pub(super) fn without(&self, starts: &[&str]) -> Result<String> {
         let mut code = self.code.clone();
         for start in starts.iter().rev() {
@@ -161,8 +162,8 @@ pub(super) fn children(node: Node<'_>) -> Vec<Node<'_>> {
     node.named_children(&mut node.walk()).collect()
 }
 
-/// Whether `next` needs a space to remain a token of its own after `code`, which ends in a token of
-/// this kind.
+/// Whether the token `next` would merge with the last token of `code` unless a space separates
+/// them. `kind` is the syntax node kind of that last token.
 fn would_merge(code: &str, kind: &str, next: &str) -> bool {
     let is_word = |c: char| c.is_ascii_alphanumeric() || "_$\\".contains(c) || !c.is_ascii();
     let (Some(last), Some(first)) = (code.chars().next_back(), next.chars().next()) else {

@@ -112,8 +112,9 @@ impl Estimator {
 
 /// The shortest time after which a response is late. A leader change takes less than this.
 pub(crate) const MIN_TIMEOUT: Duration = Duration::from_millis(250);
-/// The longest time after which a response is late. It lets a call try all of three servers within
-/// the default timeout.
+/// The upper limit on how long the client waits for a response before that response counts as late.
+/// It is short enough that a call can try all three servers of a cluster within the default call
+/// timeout.
 pub(crate) const MAX_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[cfg(test)]

@@ -15,8 +15,9 @@ impl Session {
         !self.has_responsive_link()
     }
 
-    /// Restarts the timeouts of all calls from `start`, because a change of transport is making
-    /// progress. Returns their deadline.
+    /// Restarts the timeouts of all the application's pending calls at the time `start`, because a
+    /// switch between WebSocket and HTTP polling is making progress. Returns the calls' new
+    /// deadline.
     #[doc(hidden)]
     pub fn restart_timeouts(&mut self, start: Instant) -> Instant {
         let deadline = start + self.config.timeout;
