@@ -117,7 +117,7 @@ impl Reloader {
 struct Listener {
     socket: TcpListener,
     slots: Arc<ConnectionSlots>,
-    /// Whether this is `listen_inside`.
+    /// Whether this is the separate port for peers and operators (the setting `listen_inside`).
     is_inside: bool,
 }
 
@@ -141,9 +141,9 @@ impl Server {
         errors.chain(access).chain(webhooks).chain(secret).chain(log).collect()
     }
 
-    /// The problems that a configuration check reports in addition to those from `faults`: a
-    /// certificate outside its validity period, which does not prevent a start, and an unusable
-    /// data directory.
+    /// Finds two problems that a configuration check reports besides the errors in the settings
+    /// (`faults`): a certificate outside its validity period, which does not prevent a start, and
+    /// an unusable data directory.
     ///
     /// Modifies nothing.
     #[must_use]

@@ -394,7 +394,8 @@ impl Session {
         self.config.token.device_of(&self.client)
     }
 
-    /// Changes the session's client id, in response to [`Output::Rename`].
+    /// Changes the session's client id. The driver calls this in response to [`Output::Rename`],
+    /// which means that the current id belongs to another principal.
     pub fn rename(&mut self, client: ClientId) {
         self.client = client;
     }
@@ -570,8 +571,9 @@ impl Session {
         self.watches.link_of(watch).is_some()
     }
 
-    /// Describes a subscription's latest snapshot, for initializing or updating its [`WatchQueue`].
-    /// Read it when the subscribe call is done, and at each [`Event::Resync`].
+    /// Describes a subscription's latest snapshot, for initializing or updating its queue of events
+    /// ([`WatchQueue`]). Read it when the subscribe call is done, and whenever a new snapshot
+    /// replaces the previous one ([`Event::Resync`]).
     #[must_use]
     pub fn baseline(&self, watch: WatchId) -> Option<Baseline> {
         self.watches.baseline(watch)

@@ -14,7 +14,8 @@ use serde_json::{Value, json};
 use super::database::{Claim, Tables};
 use super::host::Host;
 
-/// How many keys and messages the database has lost.
+/// How many of the keys and messages that the outbox wrote to the cluster are still there, although
+/// a restore has made the PostgreSQL database lose them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Losses {
     pub(crate) keys: usize,

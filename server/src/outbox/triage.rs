@@ -22,12 +22,14 @@ use serde::Serialize;
 use super::host::Host;
 use super::plan::{self, Call, Kind};
 
-/// What becomes of one call, as the SQL function `amend` reads it.
+/// The decision on one call of an outbox batch, such as to keep it, refuse it or retry it later.
+/// The SQL function `amend` reads these decisions.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(untagged)]
 pub(super) enum Verdict {
     Keep {},
-    /// The call stays, but its transaction may be applied in several commits.
+    /// The call stays in the batch, but the calls of its SQL transaction may be applied in several
+    /// commits instead of one.
     Split {
         splits: bool,
     },

@@ -52,7 +52,8 @@ pub(super) struct Failure {
 pub(super) enum FailureKind {
     /// A call is invalid, or exceeds a limit or the memory.
     Refused,
-    /// The archive has not delivered a room, or has not made space, in time.
+    /// The commit has waited in vain for a room to be loaded from the archive, or for space in a
+    /// full memory budget.
     Blocked,
     /// The commit needs more archived rooms than fit into their memory budget at once.
     TooWide,
@@ -163,7 +164,8 @@ impl<'a, H: Host> Writer<'a, H> {
         Ok(commit)
     }
 
-    /// Applies a commit together with a new cursor, unless the stored one has changed.
+    /// Applies a commit that also stores `cursor`, the outbox's record of how many calls it has
+    /// applied. The commit fails if another writer has changed the stored cursor.
     async fn commit(
         &mut self,
         share: Share,
@@ -216,8 +218,9 @@ impl<'a, H: Host> Writer<'a, H> {
     }
 
     fn failure(&self, rejection: Rejection, commit: &Commit) -> Failure {
-        // The only conditions in a commit are on the cursor, so a failed one means that another
-        // writer has changed it.
+        // The only conditions in an outbox commit check that the stored cursor (the record of
+        // delivery progress) is unchanged. So a failed condition means that another writer has
+        // changed the cursor.
         let is_fenced = matches!(
             rejection,
             Rejection::Uncommitted(Uncommitted { cause: Cause::Condition(_), .. })

@@ -23,8 +23,8 @@ pub(crate) use clock::now;
 /// The directory that lists this process's file descriptors.
 pub(crate) const OPEN_FILES: &str = "/proc/self/fd";
 
-/// The address of a named Unix socket. An abstract socket needs no directory, and is shared by
-/// exactly the processes that share the loopback interface.
+/// The address of the Unix socket `name` in Linux's abstract namespace. Such a socket needs no
+/// file, and is visible to exactly the processes that share this one's loopback interface.
 pub(crate) fn local_socket(name: &str) -> PathBuf {
     format!("\0{name}").into()
 }

@@ -132,8 +132,8 @@ pub(super) fn init_groups(user: &CStr, group: Gid) -> bool {
     unsafe { libc::initgroups(user.as_ptr(), group.as_raw().cast_signed()) == 0 }
 }
 
-/// Bounds a socket's unsent bytes. On macOS this sizes the whole send buffer, which includes bytes
-/// in flight, so a minimum size applies.
+/// Limits a socket's unsent bytes. On macOS this sets the size of the whole send buffer, which also
+/// holds bytes that are sent but not acknowledged. So the limit is raised to at least 128 KiB.
 pub(crate) fn limit_unsent(stream: &tokio::net::TcpStream, bytes: Option<u32>) {
     let bytes = bytes.map_or(2 << 20, |bytes| bytes.max(128 << 10));
     let _ = socket2::SockRef::from(stream).set_send_buffer_size(bytes as usize);

@@ -39,8 +39,9 @@ impl<T: Clone + PartialEq> Settling<T> {
         }
     }
 
-    /// Records that a check has found this version. Returns whether the version has been stable for
-    /// long enough, and has not been examined yet.
+    /// Records that a periodic check has found this `version` of the configuration files. Returns
+    /// whether the files should be examined now, because the version has been stable for long
+    /// enough and has not been examined yet.
     fn is_due(&mut self, version: &T) -> bool {
         if self.seen == *version {
             self.unchanged_checks = self.unchanged_checks.saturating_add(1);
@@ -100,7 +101,8 @@ fn check(context: &Context, settling: &mut Settling<(u64, Vec<Option<FileStamp>>
         && let Some(replacement) = access.with_tokens_of(auth)
     {
         if !context.set_access_if(replacement, |current| Arc::ptr_eq(current, &access)) {
-            // A reload has replaced the settings meanwhile. The next check starts again from those.
+            // A configuration reload has replaced the server's access settings during this check.
+            // The next periodic check of the files starts again from the new settings.
             return;
         }
         tracing::info!("reloaded changed static tokens");
@@ -130,7 +132,8 @@ fn describe(changed: &BTreeSet<String>, needing_restart: &BTreeSet<String>) -> O
     })
 }
 
-/// How many further checks must find a changed file unchanged.
+/// After a periodic check has noticed a change to a configuration file, this many further checks
+/// must find the same version before the file is examined.
 const SETTLING_CHECKS: u8 = 2;
 /// The warning for an invalid file. It leaves out the parser's error, which can quote a secret.
 const INVALID: &str = "the configuration file has changed and cannot be loaded, so a token that \

@@ -51,7 +51,9 @@ impl Threads {
         stopped: &watch::Receiver<bool>,
     ) -> io::Result<Started> {
         let (to_backend, requests) = mpsc::channel(backend::BATCHES);
-        // Each shard drops its sender once its clients have been notified of the shutdown.
+        // Each shard (a thread that serves clients) drops its clone of `clients_open` once its
+        // clients have been notified of the shutdown. The channel thus closes when all shards have
+        // done so.
         let (clients_open, clients) = mpsc::channel(1);
         let (running, shards_exited) = mpsc::channel(1);
         let count = service.context.config.tuning.threads;
@@ -211,7 +213,8 @@ struct BackendHold {
 }
 
 impl BackendHold {
-    /// Waits for the shutdown, and for its final backup if it has one.
+    /// Waits until the server begins to shut down. If a final backup is planned, this then takes it
+    /// once the shards have exited, and only afterwards lets the backend stop.
     async fn until_backed_up(mut self, service: &Service, mut stopped: watch::Receiver<bool>) {
         let _ = stopped.changed().await;
         if !service.archive.final_backup.is_planned() {
@@ -223,8 +226,9 @@ impl BackendHold {
         self.shards_exited.recv().await;
         service.archive.take_final_backup(&*service.backend, &service.context).await;
 
-        // This starts the backend's orderly shutdown. `to_backend` is dropped only afterwards,
-        // because the backend exits at once when its last sender is gone.
+        // Dropping `clients_open` starts the orderly shutdown of the backend (the replicated
+        // state). The sender `to_backend` is dropped only afterwards, because the backend exits at
+        // once when its input channel has no sender left.
         drop(self.clients_open);
         let _ = timeout(HAND_OVER_TIMEOUT, service.backend.calls().closed()).await;
         drop(self.to_backend);

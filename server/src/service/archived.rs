@@ -20,7 +20,8 @@ use crate::archive::{Failure, FetchedObjects, Party, Progress};
 use crate::limits::writes::{Exceeded, Group, Payer};
 use crate::runtime::clock;
 
-/// A request's deadline for archived data, and who is charged for fetching it.
+/// The deadline until which a request waits for data from the archive, and the caller whose rate
+/// limits are charged for fetching that data.
 pub(super) struct Waiter {
     party: Party,
     payer: Payer,
@@ -139,8 +140,9 @@ impl Waiter {
         Ok(called)
     }
 
-    /// Loads archived objects into memory, and returns false if that is not possible just now.
-    /// `needed` is empty if another request's load has just ended.
+    /// Loads the data that a write needs from the archive into memory, and returns false if that is
+    /// not possible just now. The list `needed` is empty if another request has just finished
+    /// loading the data.
     async fn load(&self, service: &Service, needed: &[Archived]) -> Result<bool, Error> {
         let loads = &service.archive.loads;
         let added = needed.iter().filter(|archived| !loads.is_running(archived));
@@ -244,8 +246,8 @@ pub(super) fn refusal(service: &Service, Blocked { room, by }: &Blocked) -> Erro
     because(ErrorCode::TooLarge, reason, format!("{cause} (request not applied)"))
 }
 
-/// The error for a write that waited for the archive while a later write of its connection was
-/// applied.
+/// The error for a write that was still waiting for the archive when a later write of the same
+/// connection was applied. The waiting write fails, because it would now be applied out of order.
 pub(super) fn overtaken() -> Error {
     pending("the write must wait for the archive")
 }

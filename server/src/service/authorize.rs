@@ -180,7 +180,8 @@ pub(super) fn may_subscribe(
     presence: bool,
 ) -> Result<(), Error> {
     match filter {
-        // Receiving a user's messages requires `watch`; `look_up` is not enough.
+        // Subscribing to a user's messages requires the permission `watch`. The permission
+        // `look_up`, which reveals only the user's registrations, is not enough.
         Filter::Usernames(all) if messages => all.iter().try_for_each(|name| {
             may_reach(grant, &grant.rights.watch, "`watch`", "usernames", name)
         }),
@@ -285,8 +286,9 @@ fn may_look_up(grant: &Grant, field: &str, name: &Username) -> Result<(), Error>
     may_reach(grant, &grant.rights.look_up, "`look_up`", field, name)
 }
 
-/// Allows a name that matches the `patterns` of the permission `right`, or is in one of the token's
-/// rooms.
+/// Checks that a token gives access to the username `name`. The name must match one of `patterns`,
+/// which the token has for the permission named `right`, or be in a room that the token's `rooms`
+/// permission lists.
 fn may_reach(
     grant: &Grant,
     patterns: &[String],

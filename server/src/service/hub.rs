@@ -89,7 +89,8 @@ pub(crate) struct Hub {
     snapshots: RefCell<Snapshots>,
     lag: Cell<Option<Lag>>,
     eviction_watchers: RefCell<Watchers>,
-    /// This shard's end of the relay for unordered messages, if the backend has one.
+    /// This shard's connection to the relay that carries unordered messages (those that bypass the
+    /// replicated log) between servers. `None` if the backend has no such relay.
     unordered: Option<Unordered>,
     pub(super) unwritten: Unwritten,
     /// A reference to this hub for the tasks that it spawns.
@@ -123,8 +124,8 @@ impl SubscribeRequest {
 /// A subscription that must not begin before this shard has applied the revision `read_point`.
 struct Waiting {
     read_point: Revision,
-    /// Set if the subscription has had to wait for archived data. The fetching task sets the flag
-    /// to false when it ends.
+    /// `Some` if the subscription has had to wait for data from the archive. The flag inside is
+    /// true while the task that fetches the data runs, and that task clears it when it ends.
     is_fetching: Option<Rc<Cell<bool>>>,
     request: SubscribeRequest,
 }

@@ -29,7 +29,8 @@ pub(crate) struct Links {
     service: Arc<Service>,
     last_id: Cell<u64>,
     open: RefCell<HashMap<LinkId, Rc<Link>>>,
-    /// The long-lived connections whose tokens can be revoked.
+    /// The long-lived connections whose tokens can be revoked, ordered by the token's subject, so
+    /// that a revocation can find that subject's connections.
     by_subject: RefCell<BTreeSet<(Subject, LinkId)>>,
     pub(crate) hellos: Rc<Hellos>,
     /// Measures the rate of new connections against [`QUIET_ARRIVALS`]. Above that rate, `Welcome`

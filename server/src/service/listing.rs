@@ -48,7 +48,12 @@ pub(crate) enum Head {
     },
 }
 
-/// The fields `direct_deleted`, `direct_retained` and `direct_evicted` of `Subscribed`.
+/// The data from which a resuming subscriber learns which of its direct messages were deleted.
+///
+/// `last` is the latest revision at which one may have been deleted, and `retained` lists the
+/// revisions of those that still exist. An unlisted message up to the revision `evicted` may have
+/// been evicted instead of deleted. `Subscribed` sends these as `direct_deleted`, `direct_retained`
+/// and `direct_evicted`.
 pub(crate) struct DirectDeletions {
     pub(crate) last: Revision,
     pub(crate) retained: Option<Vec<Revision>>,
@@ -143,12 +148,13 @@ impl Listing {
         self.state_bytes.unwrap_or(0)
     }
 
-    /// Keeps the archived objects that a snapshot needs in memory until the snapshot is sent. Call
-    /// this after [`Listing::add_state`].
+    /// Keeps `held`, the room state and messages that were fetched from the archive for a
+    /// subscription's snapshot, in memory until the snapshot is sent. Call this after
+    /// [`Listing::add_state`].
     ///
-    /// If the snapshot's messages have at most `message_limit` bytes, the objects that they came
-    /// from are released, and the messages count against the connection's memory instead.
-    /// `database` is the snapshot's state without the objects attached.
+    /// If the snapshot's messages have at most `message_limit` bytes, only the fetched room state
+    /// is kept, and the messages count against the connection's memory instead. `database` is the
+    /// replicated state at the snapshot's revision, without any of the fetched data.
     pub(crate) fn hold(&self, held: FetchedObjects, database: &Database, message_limit: usize) {
         if let Some(view) = &self.view {
             view.hold(held, database, message_limit);

@@ -30,9 +30,9 @@ impl Service {
         self.authenticate(from, token, is_known, Some(Instant::now()))
     }
 
-    /// Like [`Self::log_in`], but for an unknown signing key it only returns `overloaded`. It
-    /// neither fetches the keys nor counts the token as refused. The caller continues with
-    /// [`Self::log_in_when_keys_arrive`].
+    /// Authenticates a token, but only returns `overloaded` if its JWT signing key is unknown.
+    /// Unlike [`Self::log_in`], it then neither fetches the keys nor counts the token as refused.
+    /// The caller continues with [`Self::log_in_when_keys_arrive`], which waits for the keys.
     pub(crate) fn try_log_in(
         &self,
         from: Arrival,
@@ -179,8 +179,9 @@ pub(crate) fn check_revocation(grant: Option<&Grant>, database: &Database) -> Re
     grant.map_or(Ok(()), |grant| grant.check_revocation(database).map_err(|it| refusal(it.cause)))
 }
 
-/// The error for a rejected token. Released clients know only one error code for this, so `field`
-/// distinguishes the causes.
+/// The error for a rejected token. Already released clients know only one error code for all such
+/// rejections, so the error's `field` distinguishes the causes, such as `exp` for an expired token
+/// and `iat` for a revoked one.
 pub(crate) fn refusal(cause: Cause) -> Error {
     let (field, message) = match cause {
         Cause::Expired => ("exp", "token expired; send a new one"),

@@ -227,7 +227,8 @@ impl Read {
         self.defer(hub, None);
     }
 
-    /// Serves the read in a later turn. `fetched` keeps its archived data in memory until then.
+    /// Queues the read until its user's next turn on this thread, which users share fairly.
+    /// `fetched` keeps the data that the read has fetched from the archive in memory until then.
     fn defer(mut self, hub: &Rc<Hub>, fetched: Option<FetchedObjects>) {
         let link = Rc::clone(&self.link);
         self.start_waiting();
@@ -397,7 +398,8 @@ impl Query {
         names.len() <= TRIVIAL_ITEMS && devices.sum::<usize>() <= TRIVIAL_ITEMS
     }
 
-    /// The archived objects that a valid page needs in this state.
+    /// The objects that must be fetched from the archive to answer this query for a page of room
+    /// state or messages. The list is empty for other queries, and for invalid ones.
     fn archived(&self, database: &Database) -> Vec<Archived> {
         match self {
             _ if !database.uses_archive() => Vec::new(),
@@ -460,8 +462,8 @@ impl Query {
     }
 }
 
-/// Returns a page of the rooms with this prefix. If the token may not watch the prefix, only the
-/// rooms in its `rooms` permission are listed.
+/// Returns a page of the rooms whose names have this prefix. If the token's `watch` permission does
+/// not cover the prefix, the page has only rooms that the token's `rooms` permission lists.
 fn visible_rooms(
     link: &Link,
     database: &Database,

@@ -47,8 +47,8 @@ impl Service {
         }
     }
 
-    /// Whether this name is reserved for Pusher apps. Such names are hidden from broad filters,
-    /// which also match unreserved names.
+    /// Whether this name is reserved for Pusher apps. Such names are hidden from every filter that
+    /// also matches unreserved names, such as a subscription to all users.
     pub(super) fn hides(&self, name: &str) -> bool {
         name.starts_with(RESERVED_PREFIX) && is_reserved_in(&self.backend.state().database)
     }
@@ -274,8 +274,9 @@ impl Isolation<'_> {
         Ok(is_reserved)
     }
 
-    /// Whether clients are kept out of the outbox's room. A server without `[outbox]` does so too,
-    /// once another server's relay has reserved the room.
+    /// Whether clients are kept out of the room in which the outbox records its progress. They are
+    /// if this server has an outbox configured, or if another server's outbox has reserved that
+    /// room in the replicated state.
     fn protects_cursor(self) -> bool {
         self.service.context.outbox.is_some()
             || self.service.backend.state().database.reserved_prefix(cursor::PREFIX).is_some()

@@ -162,8 +162,8 @@ impl Sessions<'_> {
         if is_anonymous { self.service.refuses_readers() } else { self.service.refuses_users() }
     }
 
-    /// Exempts a client that has a live session from the memory check. A refusal would make that
-    /// session expire.
+    /// Admits a client that already has a live session, even if the server is too short of memory
+    /// for new users. Refusing that client would make its session expire.
     pub(super) fn admit_if_resuming(link: &Link, directory: &Directory) {
         let mut state = link.state();
         let session = state.client.as_ref().and_then(|client| directory.live_session(client));
@@ -202,8 +202,9 @@ impl Sessions<'_> {
         }
     }
 
-    /// Requires a standby connection to show within a heartbeat interval that it is alive. If
-    /// `link` is `None`, checks all such connections.
+    /// Requires the client of the standby connection `link` to show within a heartbeat interval
+    /// that the connection is alive. If `link` is `None`, this applies to all of the shard's
+    /// standby connections.
     pub(super) fn check_standby(&self, link: Option<LinkId>) {
         let now = clock::from_timer(Instant::now());
         let check = |link: &Rc<Link>| {

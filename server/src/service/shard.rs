@@ -382,7 +382,9 @@ impl Shard {
         }
     }
 
-    /// Closes connections because of an outage.
+    /// Closes the connections that `is_affected` selects, because of an outage. If Pusher sockets
+    /// are among them, it notifies the other servers, so that those clients get time to reconnect
+    /// before their sessions expire.
     fn cut_off(&self, is_affected: impl Fn(&Link) -> bool) {
         if self.links.all().iter().any(|link| link.is_adapted && is_affected(link)) {
             self.service.advise_closed_sockets();

@@ -92,7 +92,8 @@ pub(crate) async fn serve(connection: Connection, host: Rc<Host>) {
     let peer = connection.peer;
     let config = &shard.context().config;
 
-    // A trusted proxy's connection is counted later, once a request names the client's address.
+    // Count the connection against the connection limit of its IP address. A trusted proxy's
+    // connection is counted later instead, once a request names the client's address.
     let permit = if config.trusts_proxy(peer.ip()) {
         Ok(None)
     } else {
@@ -248,8 +249,9 @@ enum End {
     Moving,
 }
 
-/// Polls a connection until it ends, with the timeout of its current phase. `close` ends it after
-/// the current response, and `may_move` says whether it should leave this shard once it is idle.
+/// Polls an HTTP connection until it ends, with the timeout of its current phase (headers, response
+/// or idle). The callback `close` ends the connection after the current response, and `may_move`
+/// returns whether the connection should move to another thread once it is idle.
 async fn drive<S: Future<Output = hyper::Result<()>> + Unpin>(
     serving: &mut S,
     close: impl Fn(&mut S),

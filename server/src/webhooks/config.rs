@@ -49,7 +49,8 @@ pub(crate) fn load(config: &Config, apps: &Apps) -> Result<Vec<Webhook>, Vec<Sta
     Ok(all)
 }
 
-/// The name and `backlog_bytes` of each endpoint that has this setting.
+/// The name of each webhook endpoint, and the size limit of its queue of undelivered events
+/// (`backlog_bytes`). The endpoints of Pusher apps lack that setting, and are left out.
 pub(crate) fn backlogs(webhooks: &[Webhook]) -> impl Iterator<Item = (&str, u64)> {
     let native =
         webhooks.iter().filter(|webhook| matches!(webhook.encoding, Encoding::Standard(_)));

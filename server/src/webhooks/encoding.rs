@@ -36,7 +36,8 @@ impl Encoding {
         }
     }
 
-    /// Whether the format has an event that reports missing ones.
+    /// Whether this webhook format has a `gap` event, which notifies the endpoint that some events
+    /// will not be delivered.
     pub(super) const fn has_gaps(&self) -> bool {
         matches!(self, Self::Standard(_))
     }

@@ -174,8 +174,9 @@ impl Sender<'_> {
         Some(())
     }
 
-    /// Posts a batch. If the endpoint refuses a batch of one revision, but accepts another request,
-    /// that revision is skipped. An endpoint that refuses everything therefore loses nothing.
+    /// Posts a batch of webhook events. If the endpoint refuses a batch of one revision, that
+    /// revision is skipped, but only once the endpoint has accepted a `gap` event or a later event.
+    /// An endpoint that refuses everything therefore loses nothing.
     async fn deliver(&mut self, webhook: &Webhook, pending: &Pending) -> Result<(), Failure> {
         let Some((refusal, gap)) = self.offer(webhook, pending).await? else { return Ok(()) };
         let endpoint = self.name;
@@ -332,7 +333,8 @@ impl Sender<'_> {
         all.iter().find(|webhook| is_own(webhook)).cloned()
     }
 
-    /// Sends one request for the revisions of `pending`, and records its result.
+    /// Posts `payload` to the webhook endpoint once, and records the result. The payload has the
+    /// events of the batch `pending`, or a `gap` event in their place.
     async fn post(
         &mut self,
         webhook: &Webhook,

@@ -25,9 +25,10 @@ RETURNS void LANGUAGE sql AS $$
       WHERE key IN (SELECT unnest(former) FROM rollcall_outbox.owner));
 $$;
 
--- Starts a relay's term, which ends all earlier ones. Returns no row if another cluster owns the
--- outbox. A former owner cannot take over again, so two clusters that both have take_over do not
--- take the outbox from each other forever.
+-- Starts the term of a relay (the server task that delivers the outbox's calls), which shuts out all earlier relays.
+-- Returns no row if another cluster owns the outbox and keeps it. With `takes_over` (the setting `take_over`), the
+-- caller's cluster becomes the owner, unless it has owned the outbox before. That exception keeps two clusters with
+-- this setting from taking the outbox from each other forever.
 CREATE OR REPLACE FUNCTION rollcall_outbox.open(own_cluster text, takes_over boolean, own_term bigint)
 RETURNS TABLE (previous_term bigint, series bigint, number bigint, cluster text)
 LANGUAGE plpgsql AS $$
@@ -49,7 +50,8 @@ BEGIN
   RETURN NEXT;
 END $$;
 
--- Locks and returns the batch. Raises an error if another relay has started or the database was
+-- Locks and returns the row of the current batch of calls. Raises an error if that row lacks the caller's term and
+-- batch number, which means that another relay (a server's delivery task) has started, or that the database was
 -- restored.
 CREATE OR REPLACE FUNCTION rollcall_outbox.hold(own_term bigint, own_number bigint)
 RETURNS rollcall_outbox.batch LANGUAGE plpgsql AS $$

@@ -116,8 +116,9 @@ CREATE OR REPLACE FUNCTION rollcall_outbox.adopt() RETURNS void LANGUAGE sql AS 
     WHERE tx = ANY (ARRAY(TABLE orphans)) AND kind NOT IN ('set', 'delete') GROUP BY tx ORDER BY max(id);
 $$;
 
--- Gives the tables owner and batch exactly one row each again, during a hand-over. The relay never
--- does this by itself, because a running restore may be about to load those rows.
+-- Gives the tables `owner` and `batch` exactly one row each again, when the outbox is handed over to a cluster. The
+-- relay (the server's delivery task) never repairs them by itself, because a running restore of the database may be
+-- about to load the missing rows.
 CREATE OR REPLACE FUNCTION rollcall_outbox.repair() RETURNS void LANGUAGE sql AS $$
   DELETE FROM rollcall_outbox.owner WHERE version > (SELECT min(version) FROM rollcall_outbox.owner);
   INSERT INTO rollcall_outbox.owner SELECT 1 WHERE NOT EXISTS (SELECT FROM rollcall_outbox.owner);

@@ -67,8 +67,9 @@ pub(super) fn check(kind: RequestKind, frame: &str) -> Result<(), Error> {
     Ok(())
 }
 
-/// Refuses a published message with the field `to`, which only `SendMessage` has. Ignoring it would
-/// send a private message to the whole room.
+/// Refuses a `Publish` or `Commit` request whose message names a recipient in the field `to`. Only
+/// `SendMessage` supports that field, and ignoring it would send a private message to the whole
+/// room.
 fn check_recipients(frame: &str) -> Result<(), Error> {
     let envelope = Object::read(frame)?;
     let payload = envelope.text("payload").unwrap_or("{}");

@@ -1,8 +1,9 @@
-//! Lets members edit and delete their own messages, if the room's rule has `members_edit` or their
-//! token has `edit`.
+//! Lets members edit and delete their own messages, if the room rule's setting `members_edit` or
+//! their token's permission `edit` allows that.
 //!
-//! A request does not name the message's sender, so the server looks it up to check the token. The
-//! replicated state checks that the session holds that name.
+//! A request does not name the message's sender, so the server looks up the sender's username, and
+//! checks that the token permits that name. The replicated state then checks that the caller's
+//! session has registered the name.
 
 use rollcall_replica::Database;
 use rollcall_replica::command::{Editor, Write};

@@ -47,7 +47,8 @@ fn allow_key(rule: &Rule, react: &React) -> Result<(), Error> {
     let key = react.key.as_str();
     let is_listed = listed_key(rule, &react.key).is_some();
     let allows_emoji = rule.members_react_emoji.is_some();
-    // A member may remove a reaction even if the rule no longer lists its key.
+    // A member may remove a reaction even if the room's rule no longer allows that reaction's key
+    // (such as an emoji), as long as the rule allows some reactions.
     let is_removal = react.on == Some(false) && (allows_emoji || !rule.members_react.is_empty());
     if is_removal || is_listed || allows_emoji && is_emoji(key) {
         return Ok(());
@@ -66,7 +67,9 @@ fn allow_key(rule: &Rule, react: &React) -> Result<(), Error> {
     Err(Error::in_field("key", message).code(ErrorCode::Forbidden))
 }
 
-/// The first key of `members_react` that counts as the same reaction as `key`.
+/// Looks up the reaction `key` in the room rule's list of the reactions that members may use
+/// (`members_react`). Several spellings can count as the same reaction, so this returns the first
+/// listed spelling that is equivalent to `key`.
 fn listed_key<'a>(rule: &'a Rule, key: &ReactionKey) -> Option<&'a ReactionKey> {
     let identity = Reactions::identity(key.as_str(), Format::OLDEST_SERVED);
     rule.members_react

@@ -110,7 +110,8 @@ impl View {
         Self(Arc::new(Shared { unsent, bytes: AtomicUsize::new(0), held: OnceLock::new() }))
     }
 
-    /// See [`Listing::add_state`](super::Listing::add_state).
+    /// Adds the state entries of `rooms` that match `keys` to the snapshot, and returns an upper
+    /// bound on their size. The rooms must be distinct.
     pub(super) fn add_state(&self, rooms: &[RoomName], keys: &KeyPrefixes) -> usize {
         let mut unsent = self.lock();
         unsent.entries = rooms.iter().map(|room| (room.clone(), Section::new())).collect();
@@ -131,7 +132,9 @@ impl View {
         rooms.iter().map(measure).sum()
     }
 
-    /// See [`Listing::hold`](super::Listing::hold).
+    /// Keeps `held`, the data that was fetched from the archive, in memory until the snapshot is
+    /// sent. If the snapshot's messages have at most `message_limit` bytes, only the fetched room
+    /// state is kept. `database` is the replicated state without the fetched data.
     pub(super) fn hold(&self, mut held: FetchedObjects, database: &Database, message_limit: usize) {
         self.update(|unsent| {
             if unsent.message_bytes <= message_limit {
@@ -169,7 +172,8 @@ impl View {
         unsent.members.iter().try_fold(0, below_max).unwrap_or(max)
     }
 
-    /// See [`Listing::take_users`](super::Listing::take_users).
+    /// Passes the snapshot's unsent users to the callback `take` until it refuses one. The next
+    /// call starts with the refused user. Returns whether no users remain.
     pub(super) fn take_users(&self, mut take: impl FnMut(&Username, &User) -> bool) -> bool {
         self.update(|Unsent { revision, database, members, .. }| {
             let is_old = |it: &(&Username, &User)| {
@@ -274,7 +278,8 @@ impl Follower {
 }
 
 impl Changed {
-    /// Adds a change that follows the state `before`.
+    /// Records which user or state entry `change` affects, or the size of the message that it
+    /// modifies. `before` is a replicated state from before the change.
     #[deny(clippy::wildcard_enum_match_arm, clippy::match_wildcard_for_single_variants)]
     pub(crate) fn add(&mut self, change: &Change, before: &Database) {
         match &change.event {

@@ -38,7 +38,8 @@ pub(in crate::service) struct Admission {
 
 /// A write as its protocol has decoded it.
 pub(super) enum Input {
-    /// A write request, and the earlier request of its session that it follows.
+    /// A write request, and optionally the id of an earlier request of the same session that must
+    /// be applied before it.
     Request(Request, Option<RequestId>),
     /// A token revocation, which can be requested only through the HTTP API.
     Revoke(Revoke),

@@ -247,7 +247,8 @@ impl Caller {
             let outcome = self.commit_in(share, shard, call).await;
             let result = outcome.and_then(|outcome| results::done(&shard.service, outcome));
 
-            // After the first entry, an error must not suggest that nothing was published.
+            // Once a log entry with some of the request's events has been applied, an error for a
+            // later entry must not suggest that nothing was published.
             result.map_err(|error| {
                 let is_unknown = is_started || error.code == ErrorCode::OutcomeUnknown;
                 if is_unknown { results::partly_delivered(is_started) } else { error }

@@ -1,7 +1,8 @@
-//! Erases a user's data, or whole rooms, as a series of calls.
+//! Erases a user's data, or whole rooms, with a series of commands in the replicated log.
 //!
-//! An erasure succeeds only once the log has confirmed the absence of every item that matched at
-//! its start. It stores no progress, because a repeated scan finds only what remains.
+//! An erasure succeeds only once the results of those commands have confirmed that every item which
+//! matched at its start is gone. It stores no progress, because a repeated erasure scans the data
+//! again and finds only what remains.
 
 mod entries;
 mod leftovers;

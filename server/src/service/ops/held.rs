@@ -67,8 +67,9 @@ impl Shard {
             }
             Written::Early if follows_held => kept.stage = Stage::Ready,
             Written::Applied(_) => {
-                // Earlier writes that are still held back would now be applied out of order. They
-                // fail instead, and the client decides whether to retry them.
+                // This write has been applied. The connection's earlier writes that still wait for
+                // the archive would now be applied after it, and so out of order. They fail
+                // instead, and the client decides whether to retry them.
                 let overtaken: Vec<_> =
                     (0..at).rev().filter(|it| state.pending[*it].is_held()).collect();
                 let overtaken: Vec<_> =

@@ -1,5 +1,6 @@
-//! Implements the outbox's `Host` for the service. The relay's commits are checked like those of a
-//! trusted back end, but have no rate limits.
+//! Gives the outbox, which delivers writes from PostgreSQL transactions, access to this server (the
+//! trait `Host`). The outbox's commits are checked like those of a trusted back end, but have no
+//! rate limits.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -28,8 +29,9 @@ use crate::service::{Service, error_texts};
 use crate::telemetry::logs::AUDIT;
 
 impl Service {
-    /// Makes this cluster the outbox's owner, and returns the cluster's id. Without `is_confirmed`,
-    /// it fails if the hand-over would remove any keys or messages.
+    /// Makes this cluster the one to which the PostgreSQL outbox delivers, and returns the
+    /// cluster's id. Unless the operator has confirmed it (`is_confirmed`), this fails if the
+    /// change would remove any keys or messages from the cluster.
     pub(crate) async fn take_over_outbox(
         self: &Arc<Self>,
         is_confirmed: bool,

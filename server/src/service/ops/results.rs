@@ -196,7 +196,8 @@ fn revisions(first: Revision, count: u32) -> Vec<Revision> {
     (first.0..).take(count as usize).map(Revision).collect()
 }
 
-/// The error for a commit without a session that the replicated state rejects.
+/// Converts the replicated state's rejection of a commit into an error for the caller. This is for
+/// commits that were submitted without a session, such as the outbox's.
 pub(super) fn uncommitted(service: &Service, rejection: Rejection, commit: &Commit) -> Error {
     rejected(service, rejection, Details { registration: None, commit: Some(commit) })
 }
@@ -263,8 +264,9 @@ pub(super) fn reused() -> Error {
     Error::in_field("id", message)
 }
 
-/// The error of a session's write whose token is revoked. An earlier attempt may have been applied,
-/// and a retry with a new token receives its result.
+/// The error for a session's write if the client's token was revoked during the request. Its code
+/// is `outcome_unknown`, because an earlier attempt at the write may have been applied. A retry
+/// with a new token then receives that attempt's result.
 pub(super) fn revoked_meanwhile() -> Error {
     let message = "a token was revoked during the request; retry the request with a current token";
     Error::new(ErrorCode::OutcomeUnknown, message)

@@ -153,7 +153,9 @@ impl Shard {
             .ok_or_else(|| error_texts::not_applied(Refused::NoQuorum))
     }
 
-    /// Sends a checked message unless it is a retry or out of order, and responds.
+    /// Sends an unordered message, and responds to its request. `sealed` is the message if it has
+    /// passed its checks, and otherwise their error. Nothing is sent if the request is a retry of a
+    /// sent message, or is out of order.
     fn post(&self, link: &Link, ticket: Ticket, draft: &Draft, sealed: Result<Letter, Error>) {
         let sent = Settled::Sent(draft.checksum());
         let mut state = link.state();

@@ -189,7 +189,8 @@ impl Service {
     }
 }
 
-/// Adds the usage and the limit of each rule with `archive_bytes`, by prefix.
+/// Adds two gauges for each room rule that limits the size of its rooms with `archive_bytes`: the
+/// bytes used and that limit. Their label is the rule's room prefix.
 pub(crate) fn add_archive_limits<'a>(
     now: &mut Scrape,
     used: impl IntoIterator<Item = (&'a str, u64)>,

@@ -32,8 +32,9 @@ impl Service {
         own.chain(members).chain(origin_of(&url_choice::url_at(local, tls), tls))
     }
 
-    /// Whether `GetStatus` includes the version and the counts. A local server without
-    /// authentication sends them to every caller.
+    /// Whether the response to `GetStatus` includes the fields for operators, such as the server's
+    /// version. They need the `admin` permission, except on a local server without authentication,
+    /// which sends them to every caller.
     pub(crate) fn shows_full_status(&self, grant: Option<&Grant>) -> bool {
         grant.is_some_and(|grant| grant.rights.admin) || self.context.config.is_local_and_open()
     }

@@ -114,8 +114,9 @@ impl Shard {
             if result.is_ok() {
                 result = shard.confirm_login(&link).await;
             }
-            // Check for a revocation again, because `expel_revoked` skips connections that are
-            // logging in.
+            // Check the token for a revocation again. When a revocation arrives, `expel_revoked`
+            // closes the affected connections, but it skips those that are still logging in, like
+            // this one.
             let state = shard.service.backend.state();
             let current = check_revocation(link.state().grant.as_ref(), &state.database);
             if current.is_err() {
@@ -142,10 +143,10 @@ impl Shard {
     }
 
     /// Ends the registrations that the client's session has from a restored backup, because they
-    /// may be outdated (R33).
+    /// may be outdated (rule R33 of docs/internals/replication.md).
     ///
-    /// This must run before the token's check for revocations. That check marks the session as
-    /// checked, and the restored registrations of a checked session are no longer ended.
+    /// This must run before the client's token is checked for revocation. That check marks the
+    /// session as checked, and the restored registrations of a checked session are no longer ended.
     async fn end_restored(&self, link: &Link, id: RequestId, hello: &Hello) -> Result<(), Refused> {
         if link.state().grant.as_ref().is_some_and(Grant::is_anonymous) {
             return Ok(());

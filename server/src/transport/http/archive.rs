@@ -153,8 +153,8 @@ pub(super) async fn discard(
     }
     let stubs = stubs_of(database, room.clone()).await;
     let is_given_up = |it: &Defect| drops_unreadable || !matches!(it, Defect::Unreadable(_));
-    // A room with many objects cannot be read within one request. Only the objects that an earlier
-    // read or verification has found damaged are then checked.
+    // If a room has many objects in the archive, one request cannot read them all. In that case,
+    // check only the objects that an earlier read or verification has found damaged.
     let is_long = stubs.len() > CHECKED_STUBS;
     let checked: Vec<_> =
         stubs.iter().filter(|stub| !is_long || stub.condition() != Condition::Intact).collect();
@@ -255,7 +255,8 @@ fn unavailable(cause: &str) -> Reply {
 }
 
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
-/// If a room has at most this many archived objects, a discard reads all of them.
+/// If a room has at most this many objects in the archive, `POST /archive/discard` reads all of
+/// them to find the missing and corrupt ones.
 const CHECKED_STUBS: usize = 64;
 const CHECK_TIME: Duration = Duration::from_secs(15);
 const CHECKED_AT_ONCE: usize = 32;

@@ -42,7 +42,8 @@ impl Parts {
     }
 }
 
-/// Starts `produce`, and responds with what it sends.
+/// Runs `produce` on a thread of its own, and returns a response of the content type `kind` that
+/// streams the chunks which `produce` sends.
 pub(super) fn start<F: Future<Output = Result<(), Aborted>>>(
     kind: &'static str,
     produce: impl FnOnce(Parts) -> F + Send + 'static,

@@ -173,7 +173,8 @@ fn policy(
     page: &'static Asset,
 ) -> String {
     let mut connect = String::from("'self'");
-    // Allowed origins may be other servers that the console can fail over to.
+    // The policy also lets the console connect to the origins in the setting `allow_origins`,
+    // because those may be other servers that the console can fail over to.
     let access = service.context.access();
     // Skip origins with an IPv6 address or with a wildcard for a part of a label. A policy cannot
     // express them, and browsers would log an error.

@@ -37,7 +37,8 @@ pub(super) async fn api(
     call_api(kind, exchange, request, handler).await
 }
 
-/// Limits, authenticates and counts an application's request, and passes it to `handler`.
+/// Applies the rate limit to an HTTP API request, authenticates it and passes it to `handler`. The
+/// request is also counted in the metrics, under the type `kind`.
 pub(super) async fn call_api<F: Future<Output = Reply>>(
     kind: RequestKind,
     exchange: Exchange,

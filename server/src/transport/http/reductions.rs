@@ -113,7 +113,8 @@ async fn current_database(service: &Service) -> Result<Database, &'static str> {
     waited.unwrap_or(Err(obstacle))
 }
 
-/// The rules that a reload would load now.
+/// The room rules that the configuration files contain now, which a reload would load. A server
+/// without such files returns the rules that it uses.
 async fn written_rules(context: &Context) -> Result<ConfiguredRules, &'static str> {
     let Some(source) = context.config_source.get().cloned() else {
         return Ok(context.access().rooms.clone());
@@ -156,8 +157,8 @@ async fn outcome(service: &Service, reductions: &[Reduction]) -> bool {
         if !reductions.iter().any(|reduction| reduction.is_among(database.reductions())) {
             return reductions.iter().all(|reduction| is_in_force(&database, reduction));
         }
-        // This polls, because a change of the rules takes no revision, and so the backend has no
-        // event for it.
+        // Poll the replicated state, because a change of the room rules gets no revision, and so
+        // causes no event that this task could wait for.
         sleep(POLL_INTERVAL).await;
     }
 }

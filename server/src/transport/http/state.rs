@@ -60,7 +60,8 @@ pub(super) async fn largest_rooms(exchange: Exchange, uri: Uri) -> Result<Reply,
     let service = Arc::clone(exchange.service());
     let key = format!("{subject:?} {limit}");
     let rank = move |database: &Database| {
-        // Ask for one more room, in case the outbox's own room is among them and must be left out.
+        // Ask for one room more than `limit`. The internal room in which the outbox records its
+        // progress may be among the largest, and must be left out of the response.
         let mut largest = database.state().largest(limit + 1, subject.as_ref(), database.rules());
         largest.rooms.retain(|room| !is_outbox_room(database, &room.room));
 

@@ -8,7 +8,7 @@ use hyper::header::{AUTHORIZATION, HeaderMap, HeaderName, HeaderValue, WWW_AUTHE
 
 use crate::net::reply::Reply;
 
-/// The token of `Authorization: Bearer …`, or else that of [`HEADER`].
+/// The token in the header `Authorization: Bearer …`, or else in the header `Rollcall-Token`.
 pub(super) fn find(headers: &HeaderMap) -> Option<&str> {
     let bearer = headers.get_all(AUTHORIZATION).iter().find_map(bearer);
     let second = || headers.get(HEADER)?.to_str().ok().filter(|token| !token.is_empty());
@@ -20,7 +20,8 @@ fn bearer(value: &HeaderValue) -> Option<&str> {
     scheme.eq_ignore_ascii_case("Bearer").then_some(token)
 }
 
-/// Turns a 401 into a 403, for a request that had its token in [`HEADER`].
+/// Turns a 401 response into a 403, for a request that had its token in the header `Rollcall-Token`
+/// instead of `Authorization`.
 pub(super) fn adapt_refusal(reply: &mut Reply) {
     // The caller is probably behind a proxy with basic authentication. After any 401, a browser
     // forgets the proxy's password and asks the user for it again.

@@ -62,8 +62,8 @@ pub(super) async fn client(
     if let Err(error) = check_origin(request.headers(), &remote, Transport::WebSocket, service) {
         return ApiError::from(error).into_text();
     }
-    // Unlike HTTP tokens, subprotocols are case-sensitive, and clients check the one in the
-    // response.
+    // Compare the WebSocket subprotocol exactly. Unlike many HTTP header values, its name is
+    // case-sensitive, and clients check that the response names one which they offered.
     let offered = values(request.headers(), &SEC_WEBSOCKET_PROTOCOL).any(|it| it == SUBPROTOCOL);
     if request.headers().contains_key(SEC_WEBSOCKET_PROTOCOL) && !offered {
         let message = format!("unsupported subprotocol; use {SUBPROTOCOL}\n");

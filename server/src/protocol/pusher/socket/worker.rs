@@ -316,7 +316,9 @@ impl Target {
         self.name.as_ref().filter(|_| self.channel.kind() == Kind::Presence)
     }
 
-    /// Refuses a join that would overfill a presence channel, before the other members can see it.
+    /// Refuses a join that would make a Pusher presence channel's member list too long or too
+    /// large. The check runs before the join is written, so the other members never see the refused
+    /// user.
     fn check_space(&self, database: &Database, meta: Option<&Meta>) -> Result<(), Refusal> {
         let Some(name) = self.member().filter(|name| database.user(name).is_none()) else {
             return Ok(());

@@ -26,8 +26,9 @@ impl Service {
     }
 }
 
-/// Checks a message's size and, if a member sends it, the rule's `members_send` and the token's
-/// `send`.
+/// Checks the size of a write's messages and values against the room's rule. If a member sends a
+/// message, either the rule's setting `members_send` or the token's permission `send` must also
+/// allow that.
 #[deny(clippy::wildcard_enum_match_arm, clippy::match_wildcard_for_single_variants)]
 pub(in crate::service::ops) fn check(
     service: &Service,
@@ -156,8 +157,8 @@ fn check_data(rule: &Rule, field: &'static str, data: &Data) -> Result<(), Error
     check_size(rule, field, data.as_str().len())
 }
 
-/// Makes an event of a Pusher cache channel replace the earlier ones, if the log's format can store
-/// that.
+/// Marks each event that is published to a Pusher cache channel so that it replaces the channel's
+/// earlier events, unless the Pusher app keeps a history (its setting `history`).
 #[deny(clippy::wildcard_enum_match_arm, clippy::match_wildcard_for_single_variants)]
 pub(in crate::service::ops) fn mark_cache_event(service: &Service, write: &mut Write) {
     let publications = match write {
@@ -186,7 +187,8 @@ fn rule_allows(rule: &Rule, is_transient: bool) -> bool {
         || rule.members_send == MembersSend::Transient && is_transient
 }
 
-/// Checks that the rule or the `send` permission allows a member's message in the room of `name`.
+/// Checks that a member may send a message in the room of the username `name`. Either the room's
+/// rule (`members_send`) or the token's `send` permission must allow it.
 fn check_sender(
     rules: &Rules,
     grant: Option<&Grant>,

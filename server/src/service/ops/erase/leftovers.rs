@@ -1,4 +1,5 @@
-//! Names the places in this deployment that keep erased data for longer than `erase_within_s`.
+//! Finds the places in this deployment, such as backups, that keep erased data beyond the deadline
+//! for removing it (the setting `erase_within_s`), so that the erasure can warn of them.
 
 use std::time::Duration;
 

@@ -25,7 +25,9 @@ use crate::service::Service;
 use crate::service::audit::Defect;
 use crate::service::scan::Scan;
 
-/// Implements [`Host::sweep`](crate::outbox::host::Host::sweep).
+/// Scans for all keys that the outbox wrote, and for its messages from batches later than
+/// `cut_off_us`. It passes them to `select` in groups, and removes from the cluster the items that
+/// `select` leaves in the vector. Implements [`Host::sweep`](crate::outbox::host::Host::sweep).
 pub(in crate::service::ops) async fn sweep(
     service: &Service,
     cut_off_us: u64,
@@ -73,9 +75,9 @@ struct Remover<'a> {
     service: &'a Service,
     messages: Queue<'a>,
     pace: Pace<'a>,
-    /// The time of the latest outbox batch that the cluster had seen when the scan began. If that
-    /// has changed, another relay may have set the keys again, so [`OutboxStep::Sweep`] deletes
-    /// nothing.
+    /// The time of the latest outbox batch that the cluster had seen when the scan for lost keys
+    /// began. If the cluster's value has changed since, another server may have delivered the keys
+    /// again, so the command that removes them ([`OutboxStep::Sweep`]) deletes nothing.
     newest_us: u64,
 }
 

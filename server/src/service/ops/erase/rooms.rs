@@ -28,8 +28,8 @@ pub(super) async fn erase(
     let mut found = start.erasable_rooms(filter);
     let mut pending = Vec::new();
     if let Rooms::One(room) = &filter.rooms {
-        // Erase the named room even if it has no messages or state, because the cluster may still
-        // hold the record of an import into it.
+        // Erase the room that the request names even if it has no messages or state. If data was
+        // once imported into the room, the cluster may still hold a record of that import.
         pending.push(found.next().unwrap_or_else(|| room.into()));
         let nested = Filter { rooms: Rooms::Prefix(room.prefix()), ..Filter::default() };
         if rooms(start, &nested).any(|other| other.as_str() != room.as_str()) {
