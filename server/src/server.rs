@@ -142,8 +142,10 @@ impl Server {
     }
 
     /// Finds two problems that a configuration check reports besides the errors in the settings
-    /// (`faults`): a certificate outside its validity period, which does not prevent a start, and
-    /// an unusable data directory.
+    /// (`faults`).
+    ///
+    /// They are a certificate outside its validity period, which does not prevent a start, and an
+    /// unusable data directory.
     ///
     /// Modifies nothing.
     #[must_use]

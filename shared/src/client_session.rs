@@ -572,8 +572,10 @@ impl Session {
     }
 
     /// Describes a subscription's latest snapshot, for initializing or updating its queue of events
-    /// ([`WatchQueue`]). Read it when the subscribe call is done, and whenever a new snapshot
-    /// replaces the previous one ([`Event::Resync`]).
+    /// ([`WatchQueue`]).
+    ///
+    /// Read it when the subscribe call is done, and whenever a new snapshot replaces the previous
+    /// one ([`Event::Resync`]).
     #[must_use]
     pub fn baseline(&self, watch: WatchId) -> Option<Baseline> {
         self.watches.baseline(watch)

@@ -16,8 +16,10 @@ pub const CLIENT_ID_BYTES: usize = 64;
 /// Maximum size of `meta` as compact JSON, in bytes.
 pub const META_BYTES: usize = 1024;
 /// Maximum size, in bytes, of a registration's `meta` if it holds the `user_info` (profile data) of
-/// a member of a Pusher presence channel. Only format 5 and later of the replicated log can store
-/// more than the ordinary limit, [`META_BYTES`].
+/// a member of a Pusher presence channel.
+///
+/// Only format 5 and later of the replicated log can store more than the ordinary limit,
+/// [`META_BYTES`].
 pub const LARGE_META_BYTES: usize = 17 * 1024;
 /// Maximum nesting depth of `meta` and `data`, so that every client's JSON parser can read them.
 pub const META_DEPTH: usize = 32;
@@ -74,7 +76,7 @@ pub const COMMIT_CHANGES: usize = 1000;
 /// resulting numbers, so that a retry of the commit gets the same response.
 pub const COMMIT_INCREMENTS: usize = 100;
 /// The largest magnitude of an increment of a number in room state, and of its result: 2^53−1, the
-/// largest integer that every JSON parser represents exactly.
+/// largest safe integer in JavaScript.
 pub const SAFE_INTEGER: u64 = (1 << 53) - 1;
 /// Maximum state entries that one session has set as `ephemeral`, so that they are deleted when the
 /// session ends.

@@ -67,8 +67,8 @@ export class RoomElement extends Base {
   }
 
   /**
-   * Delays the element's update until Turbo or htmx has finished changing the page. An element that is only moved then
-   * keeps its channel (the shared room handle).
+   * Delays the element's update until the page has loaded and the current synchronous DOM changes, such as a Turbo or
+   * htmx swap, are complete. An element that is only moved then keeps its channel (the shared room handle).
    */
   async #scheduleUpdate() {
     if (this.#isUpdateDue) return;

@@ -131,9 +131,10 @@ objects! {
         pub revision: Option<Revision>,
     }
 
-    /// A room in the response to `GetRooms`. A listing has the rooms with members and, if the
-    /// request set `usage`, also those with only messages. A request that counts messages
-    /// (`counts`) gets the rooms that it named.
+    /// A room in the response to `GetRooms`.
+    ///
+    /// A listing has the rooms with members and, if the request set `usage`, also those with only
+    /// messages. A request that counts messages (`counts`) gets the rooms that it named.
     #[non_exhaustive]
     pub struct Room {
         /// The room's name.

@@ -278,8 +278,8 @@ impl Follower {
 }
 
 impl Changed {
-    /// Records which user or state entry `change` affects, or the size of the message that it
-    /// modifies. `before` is a replicated state from before the change.
+    /// Records which user, state entry or discarded room `change` affects, or the size of the
+    /// message that it modifies. `before` is a replicated state from before the change.
     #[deny(clippy::wildcard_enum_match_arm, clippy::match_wildcard_for_single_variants)]
     pub(crate) fn add(&mut self, change: &Change, before: &Database) {
         match &change.event {

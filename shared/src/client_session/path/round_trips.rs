@@ -113,8 +113,7 @@ impl Estimator {
 /// The shortest time after which a response is late. A leader change takes less than this.
 pub(crate) const MIN_TIMEOUT: Duration = Duration::from_millis(250);
 /// The upper limit on how long the client waits for a response before that response counts as late.
-/// It is short enough that a call can try all three servers of a cluster within the default call
-/// timeout.
+/// It is short enough that a call can try three servers within the default call timeout.
 pub(crate) const MAX_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[cfg(test)]

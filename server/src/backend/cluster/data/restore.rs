@@ -38,9 +38,11 @@ pub struct RestoredArchive {
     pub folder: Option<String>,
 }
 
-/// Restores a backup into `data_dir`, like [`restore_from`](super::restore_from). The files that
-/// hold the backup's archived rooms go to `archive`, or by default into the data directory. The
-/// second result describes where those files are, and is `None` if no room is archived.
+/// Restores a backup into `data_dir`, like [`restore_from`](super::restore_from).
+///
+/// The files that hold the backup's archived rooms go to `archive`, or by default into the data
+/// directory. The second result describes where those files are, and is `None` if no room is
+/// archived.
 ///
 /// # Errors
 /// [`DataError`] says why nothing was restored.
