@@ -168,8 +168,8 @@ pub enum Notice {
     /// A read of this archived object has failed or stalled, although the storage as a whole is not
     /// known to be down.
     Unreadable(Archived),
-    /// This room receives messages so fast that its older ones will soon be evicted to keep the
-    /// room within its size limit.
+    /// This room receives messages so fast that, at this rate, its size limit would soon evict its
+    /// whole history.
     Flooded(RoomKey),
     /// The storage folder has this object, which this cluster did not write.
     ///

@@ -294,9 +294,10 @@ impl Directory {
         self.grace
     }
 
-    /// The replicated log's current format (encoding version), which all servers support. A command
-    /// that needs a newer format must not be appended, so that every server can decode every entry
-    /// (rule R38 of docs/internals/replication.md).
+    /// The replicated log's current format (encoding version), which all servers support.
+    ///
+    /// A command that needs a newer format must not be appended, so that every server can decode
+    /// every entry (rule R38 of docs/internals/replication.md).
     #[must_use]
     pub const fn format(&self) -> Format {
         self.database.format

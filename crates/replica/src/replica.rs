@@ -363,9 +363,10 @@ impl Replica {
         self.directory.live_sessions()
     }
 
-    /// The grace period: how long sessions outlive their last connection. The value comes from the
-    /// replicated state or, until the cluster's first command has been applied, from this server's
-    /// own configuration.
+    /// The grace period: how long sessions outlive their last connection.
+    ///
+    /// The value comes from the replicated state or, until the cluster's first command has been
+    /// applied, from this server's own configuration.
     #[must_use]
     pub fn grace(&self) -> Duration {
         let is_new = self.directory.applied() == Index(0);
@@ -573,8 +574,10 @@ impl Replica {
     }
 
     /// Whether the driver, the code that does this replica's I/O, should let it apply more entries
-    /// before passing it new input. That is so if committed entries wait to be applied, and either
-    /// the last input has made the unapplied part of the log grow or the server is stopping.
+    /// before passing it new input.
+    ///
+    /// That is so if committed entries wait to be applied, and either the last input has made the
+    /// unapplied part of the log grow or the server is stopping.
     ///
     /// The replica applies only a limited amount after each input. Without such extra turns, the
     /// unapplied part could keep growing.

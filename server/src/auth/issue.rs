@@ -161,9 +161,10 @@ pub fn static_token() -> io::Result<(String, String)> {
     Ok((token, digest))
 }
 
-/// Validates a token's permissions as a server does. Returns a warning if a server would ignore an
-/// invalid entry, or if a name in the permission `rooms`, which takes exact room names, looks like
-/// a wildcard pattern.
+/// Validates a token's permissions as a server does.
+///
+/// Returns a warning if a server would ignore an invalid entry, or if a name in the permission
+/// `rooms`, which takes exact room names, looks like a wildcard pattern.
 ///
 /// # Errors
 /// The reason why a server would reject a token with these permissions.

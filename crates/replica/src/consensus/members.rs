@@ -305,8 +305,8 @@ impl Consensus {
     }
 
     /// Returns whether the member list in a peer's handshake message (HELLO) matches this server's.
-    /// If not, the server with the older list learns the newer one from that message and closes the
-    /// connection (rule R42 of docs/internals/replication.md).
+    /// If not, the server with the older list learns the newer one from the other's HELLO and
+    /// closes the connection (rule R42 of docs/internals/replication.md).
     pub(super) fn compare_members(&mut self, hello: &Hello) -> Result<bool, Violation> {
         let theirs = hello.members.as_ref().ok_or(Violation::Hello)?;
         self.config.members.learn(theirs);

@@ -318,8 +318,10 @@ impl Database {
     }
 
     /// The record of the object in the archive storage that holds a room's state, if the state was
-    /// moved there. A reader must first fetch that object and pass it to `Database::attach`, which
-    /// makes its content visible. Otherwise the room would appear empty.
+    /// moved there.
+    ///
+    /// A reader must first fetch that object and pass it to `Database::attach`, which makes its
+    /// content visible. Otherwise the room would appear empty.
     #[must_use]
     pub fn archived_state(&self, room: &RoomName) -> Option<Archived> {
         let stub = self.state().stub(room.as_str()).filter(|_| !planted(Fault::StubReadsAsEmpty));
@@ -329,8 +331,10 @@ impl Database {
     }
 
     /// The segments (objects in the archive storage) whose messages [`Database::messages_page`]
-    /// needs for these arguments. The caller must first fetch each one and pass it to
-    /// `Database::attach`, which makes its messages visible to reads.
+    /// needs for these arguments.
+    ///
+    /// The caller must first fetch each one and pass it to `Database::attach`, which makes its
+    /// messages visible to reads.
     #[must_use]
     pub fn archived_for_page<'a>(
         &self,
@@ -342,8 +346,10 @@ impl Database {
     }
 
     /// The segments (objects in the archive storage) whose messages
-    /// [`Database::messages_page_after`] needs for these arguments. The caller must first fetch
-    /// each one and pass it to `Database::attach`, which makes its messages visible to reads.
+    /// [`Database::messages_page_after`] needs for these arguments.
+    ///
+    /// The caller must first fetch each one and pass it to `Database::attach`, which makes its
+    /// messages visible to reads.
     #[must_use]
     pub fn archived_for_page_after<'a>(
         &self,

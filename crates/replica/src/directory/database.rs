@@ -195,9 +195,11 @@ impl Database {
         [self.state.transition.is_some(), self.messages.is_applying_rules() || self.is_recounting()]
     }
 
-    /// Whether any of these differ from the clone `earlier`: the room rules, the log format, the
-    /// reason for a restore from backup (rehearsal or takeover), the username prefixes reserved for
-    /// protocol adapters, or the token revocations.
+    /// Whether the cluster's settings differ from those of the clone `earlier`.
+    ///
+    /// The settings are the room rules, the log format, the reason for a restore from backup
+    /// (rehearsal or takeover), the username prefixes reserved for protocol adapters, and the token
+    /// revocations.
     #[must_use]
     pub fn changed_settings(&self, earlier: &Self) -> bool {
         !self.rules().is_clone_of(earlier.rules())

@@ -81,8 +81,10 @@ impl Directory {
     }
 
     /// The number of live sessions that belong to `subject`, or that mention a username for which
-    /// `names` returns true. An erasure cannot remove them, because [`Directory::forget_sessions`]
-    /// drops only ended sessions.
+    /// `names` returns true.
+    ///
+    /// An erasure cannot remove them, because [`Directory::forget_sessions`] drops only ended
+    /// sessions.
     pub fn live_sessions_naming(
         &self,
         names: impl Fn(&Username) -> bool,

@@ -173,7 +173,7 @@ impl Call {
     #[must_use]
     pub fn operation(&self) -> Operation<'_> {
         // A call is a write outside any session. Only a session can be a room member, so a call
-        // always acts with the `publish` permission.
+        // that changes a message acts as a publisher.
         let actor = Actor::Publisher;
 
         match self {

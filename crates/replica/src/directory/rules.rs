@@ -106,9 +106,10 @@ impl Rules {
     /// The maximum number of `[[rooms]]` rules.
     pub const MAX: usize = 64;
 
-    /// Combines the top-level settings with room rules, which must have different prefixes. A rule
-    /// with an archive (`archive_bytes`) gets memory budgets of its own for messages and state, by
-    /// default as large as the top-level ones.
+    /// Combines the top-level settings with room rules, which must have different prefixes.
+    ///
+    /// A rule with an archive (`archive_bytes`) gets memory budgets of its own for messages and
+    /// state, by default as large as the top-level ones.
     #[must_use]
     pub fn new(top: Rule, mut rules: Vec<Rule>) -> Self {
         for rule in rules.iter_mut().filter(|rule| rule.is_archived()) {

@@ -207,9 +207,9 @@ impl Gateway {
         }
     }
 
-    /// Fails the client requests that have waited longer than `write_timeout` for the log store. A
-    /// write that was sent to the store and may still take effect gets an unknown outcome (rule
-    /// G6).
+    /// Fails the client requests that have waited longer than `write_timeout` (for reads,
+    /// `read_timeout`) for the log store. A write that was sent to the store and may still take
+    /// effect gets an unknown outcome (rule G6).
     pub(super) fn expire_requests(&mut self) {
         let now = self.now;
         let timeout = self.write_timeout();

@@ -296,9 +296,10 @@ impl Unfinished {
         })
     }
 
-    /// Completes the backup file like [`Self::finish_with`], for the `rollcall` command. If the
-    /// target path already holds another cluster's backup, that older file is renamed instead of
-    /// overwritten, and its new path is passed to `on_kept`.
+    /// Completes the backup file like [`Self::finish_with`], for the `rollcall` command.
+    ///
+    /// If the target path already holds another cluster's backup, that older file is renamed
+    /// instead of overwritten, and its new path is passed to `on_kept`.
     #[doc(hidden)]
     pub fn finish_reporting(
         self,

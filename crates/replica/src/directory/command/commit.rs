@@ -163,9 +163,10 @@ impl EntryId {
         Username::reserved(&[self.room.as_str(), "/", by.as_str()].concat()).ok()
     }
 
-    /// The part of the state key before its first slash, such as `ann` in `ann/cursor`. If a room
-    /// lets members write only their own keys (`members_write = "own"`), this names the only member
-    /// that may write the key.
+    /// The part of the state key before its first slash, such as `ann` in `ann/cursor`.
+    ///
+    /// If a room lets members write only their own keys (`members_write = "own"`), this names the
+    /// only member that may write the key.
     #[must_use]
     pub fn key_owner(&self) -> Option<&str> {
         Some(self.key.as_str().split_once('/')?.0)

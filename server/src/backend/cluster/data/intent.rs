@@ -1,6 +1,7 @@
 //! The choices that the operator must make for `rollcall restore` or `rollcall resume`, such as
-//! whether earlier JWTs stay valid. No default suits everybody. The choices become part of the
-//! replicated state.
+//! whether earlier JWTs stay valid.
+//!
+//! No default suits everybody. The choices become part of the replicated state.
 
 use std::time::Duration;
 

@@ -130,9 +130,10 @@ impl Source {
         Err(self.unusable(seal, MISSING_PART))
     }
 
-    /// Whether a running cluster may be deleting this backup's files. That is so if the cluster has
-    /// stored a newer backup, and is not keeping this one under `backup_keep_s`, the setting for
-    /// how long replaced backups are kept.
+    /// Whether a running cluster may be deleting this backup's files.
+    ///
+    /// That is so if the cluster has stored a newer backup, and is not keeping this one under
+    /// `backup_keep_s`, the setting for how long replaced backups are kept.
     pub fn is_replaced(&self, loaded: &Loaded) -> Result<bool, DataError> {
         let catalog = self.catalog(loaded.seal)?;
         let is_kept = catalog.longest_keep_s() > 0 && catalog.is_complete(loaded.seal);

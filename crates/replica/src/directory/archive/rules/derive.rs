@@ -365,8 +365,8 @@ impl Rooms<'_> {
     }
 
     /// The value of a retention limit that the servers agree on for these rooms: the highest in any
-    /// server's configuration file. A server whose file gives no value counts as asking for the
-    /// value that is in force in the replicated log.
+    /// server's configuration file. A server that states no value (see [`Limit::StateAge`] for
+    /// omitted keys) counts as asking for the value that is in force in the replicated log.
     fn agreed(&self, limit: Limit) -> u64 {
         let current = limit.of(self.current);
         let stated =

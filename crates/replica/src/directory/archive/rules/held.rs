@@ -20,7 +20,7 @@ pub struct HeldRule {
     /// in that key's unit. `None` means no limit.
     pub values: Vec<(&'static str, Option<u64>)>,
     /// The servers that keep a limit from being lowered: another server's configuration has a lower
-    /// value, but theirs do not.
+    /// value, but theirs do not have it.
     pub waiting_for: BTreeSet<Reporter>,
 }
 
