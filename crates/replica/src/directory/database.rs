@@ -187,7 +187,7 @@ impl Database {
             || self.state.hidden() != earlier.state.hidden()
             // After a change of the room rules, the budgets' byte totals are incomplete until the
             // stored data has been reassigned to the new rules. The archiver reads those totals, so
-            // the start and the end of that reassignment count as changes.
+            // it must look at the state again when that reassignment starts and when it ends.
             || self.uses_archive() && self.is_applying_rules() != earlier.is_applying_rules()
     }
 

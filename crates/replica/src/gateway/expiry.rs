@@ -208,9 +208,9 @@ impl Gateway {
     /// Updates the expiry timers for a client's new connection. Call it before the `Attach` step
     /// that reports the connection is applied.
     ///
-    /// After a gateway's crash, a client can reconnect before the scan has found its session, or
-    /// before the crashed gateway's lease has ended. The session must still count as one that the
-    /// incident cut off, or its next disconnect would be treated as an ordinary one.
+    /// After a gateway's crash, a client can reconnect before that gateway's sessions have all been
+    /// listed, or before its lease has ended. The session must still join the crowd that the crash
+    /// cut off, or its next disconnect would get only the ordinary grace period.
     pub(super) fn expect_return(&mut self, gateway: Position, identity: &Identity) {
         self.start_timers_if_member();
         if !self.state.has_session(identity) {

@@ -1,5 +1,5 @@
-//! How a log in format 6 shares a budget with `archive_bytes` among its users. Released logs replay
-//! with these rules, so they are frozen.
+//! The rules of storage format 6 that divide an archived budget, one whose room rule sets
+//! `archive_bytes`, among that budget's users. Released logs replay with them, so they are frozen.
 
 use super::{Budget, Denial, Fill, Load, LoadBudget, MessageDemand, Share, check_load_sizes};
 use crate::archive::Obstacle;

@@ -167,8 +167,10 @@ impl Database {
         (current.condition() != condition).then(|| op.into())
     }
 
-    /// The call to submit after all archived objects of this state have been verified. It clears
-    /// the fault `is_shared`, and is `None` if that fault is not set.
+    /// The call to submit after all archived objects of this state have been verified.
+    ///
+    /// It clears the fault `is_shared`, which means that a copy of this cluster has written to the
+    /// same folder and may have damaged objects. Returns `None` if that fault is not set.
     #[must_use]
     pub fn report_verification(&self) -> Option<Call> {
         self.archive_faults().is_shared.then(|| FaultOp::Verified.into())

@@ -52,8 +52,8 @@ pub struct Reporter {
 pub enum RuleStep {
     /// Records a server's configuration.
     Report(ServerId, ConfiguredRules),
-    /// Records the current servers. Every other server gets a time of departure, and the reports of
-    /// those that departed an hour ago are dropped.
+    /// Records the current servers. A server that has reported its room rules, but is no longer
+    /// listed, gets a time of departure. Its report is dropped an hour later.
     Servers {
         /// The current servers.
         servers: Vec<ServerId>,
