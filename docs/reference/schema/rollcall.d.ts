@@ -33,7 +33,7 @@ export type AwaitedGateway = {
   node?: NodeId;
   /** Whether the gateway is still a member. */
   running: boolean;
-  /** When a departed gateway stops counting, in Unix milliseconds. */
+  /** When this gateway, if it has departed, stops delaying the switch of the storage format, in Unix milliseconds. */
   until_ms?: number;
   /** The gateway's advertised URLs, if known. */
   urls?: string[];
@@ -67,7 +67,7 @@ export type ClientMessage = {
   part_bytes?: number;
   /** Payload of `Hello`. */
   payload?: {
-    /** A longer heartbeat interval for this connection, in milliseconds. `Welcome` states the result. */
+    /** A longer heartbeat interval that the client requests for this connection, in milliseconds. `Welcome` states the interval that the server has granted. */
     heartbeat_ms?: number;
     /** Whether to notify the client of membership changes (`MembersChanged`(super::MembersChanged)). */
     members?: boolean;
@@ -286,15 +286,15 @@ export type ClientMessage = {
   payload?: {
     /** Return only rooms after this one, which is usually the last room of the previous page. */
     after?: RoomName;
-    /** With `counts`: the reader's name, without a room. Its own recent message counts as a read marker. */
+    /** For a request that counts messages (`counts`): the name of the user whose unread messages are counted, without a room. If that user sent one of a room's recent messages, only the messages after the user's newest one are counted. */
     by?: Username;
     /** Instead of listing rooms, count the stored messages after a revision in each of these 1 to 256 distinct rooms. */
     counts?: CountAfter[];
     /** The maximum number of rooms to return, 1 to 1000; defaults to 50. */
     limit?: number;
-    /** With `counts`: whether to also count each room's `listeners`. */
+    /** For a request that counts messages (`counts`): whether to also report each room's `listeners`, the number of connections that subscribe to its messages. */
     listeners?: boolean;
-    /** With `counts`: the highest count, 1 to 100; defaults to 99. */
+    /** With `counts`: the number of messages at which counting stops in each room, 1 to 100; defaults to 99. */
     max?: number;
     /** Return only rooms whose name, followed by a slash, has this prefix. */
     prefix?: Prefix;
@@ -437,23 +437,23 @@ export type FormatSwitch = {
   from: number;
   /** The newest format of the responding gateway. */
   to: number;
-  /** When the wait ends, in Unix milliseconds. Absent while an older gateway is running. */
+  /** When the gateways stop delaying the switch of the storage format for gateways that have left the cluster, in Unix milliseconds. Absent while an older gateway is running. */
   until_ms?: number;
-  /** The running and departed gateways that may not support that format. */
+  /** The running and departed gateways that may not support the new format, `to`. */
   waiting_for: AwaitedGateway[];
-  /** Whether the responding gateway has yet to read or write the store's record of these gateways. */
+  /** Whether the responding gateway has yet to read or write the log store's record of the gateways that may not support the new format. */
   waiting_for_store: boolean;
 };
 
-/** How long a server waits for its peers, disk and storage. Each time is the mean of the latest 5 to 10 seconds with measurements, or the age of an operation that is still waiting if that is higher. It is absent before the first. */
+/** How long a server waits for its peers, disk and storage. Each time is the mean of the latest 5 to 10 seconds with measurements, or the age of an operation that is still waiting if that is higher. A time is absent until it has been measured once. */
 export type Latency = {
-  /** The time to read or write an object of the archive, in microseconds. Absent after a failed request. */
+  /** The time to read or write one object (a stored unit of archived messages or state) in the archive's storage, in microseconds. Absent after a failed request to that storage. */
   archive_us?: number;
   /** The round trips to the connected peers. */
   round_trips?: RoundTrip[];
   /** The time in which a gateway appends to its log store, in microseconds. */
   store_us?: number;
-  /** The time to sync the journal to disk, in microseconds. */
+  /** The time to sync the journal, the server's on-disk copy of the replicated log, in microseconds. */
   sync_us?: number;
 };
 
@@ -610,7 +610,7 @@ export type Revision = number;
 export type Rights = {
   /** Whether the client may perform administrative operations. */
   admin: boolean;
-  /** Rooms in which the client may edit and delete its own messages, whatever their rule's `members_edit`. */
+  /** Rooms in which the client may edit and delete its own messages, even if the room's configuration rule does not let authors do so (`members_edit`). */
   edit?: string[];
   /** Usernames that the client may look up. */
   look_up: string[];
@@ -628,38 +628,38 @@ export type Rights = {
   register: string[];
   /** Whether the client may revoke tokens. */
   revoke?: boolean;
-  /** Token subjects that the client may revoke and block without `revoke`. */
+  /** Token subjects that the client may revoke and block even if it lacks the general `revoke` permission. */
   revoke_users?: string[];
   /** Further rooms that the client may join and read, grouped by its permissions as a member. */
   room_groups?: RoomGroup[];
   /** Rooms that the client may join and read, as literal names. */
   rooms?: string[];
-  /** Rooms in which the client may send any message as a member, whatever their rule's `members_send`. */
+  /** Rooms in which the client may send any message as a member, even if the room's configuration rule restricts what members may send (`members_send`). */
   send?: string[];
   /** Usernames that the client may subscribe to by prefix and receive messages from. */
   watch: string[];
-  /** For each room pattern, the state keys that the client may write as a member, in addition to those that the rule's `members_write` allows. */
+  /** For each room pattern, the state keys that the client may write as a member. They add to the keys that the room's configuration rule lets all members write (`members_write`). */
   write?: { [key: string]: string[] };
 };
 
 /** A server's role in its cluster. */
 export type Role = "leader" | "follower" | "candidate" | "blank";
 
-/** A room that has members, or has messages in a listing with `usage`, or was named in `counts`. */
+/** A room in the response to `GetRooms`. A listing has the rooms with members and, if the request set `usage`, also those with only messages. A request that counts messages (`counts`) gets the rooms that it named. */
 export type Room = {
   /** `true` if there may be more messages than `count`; otherwise absent. */
   at_least?: boolean;
   /** The number of stored messages after the requested revision, without direct messages, if the request had `counts`. */
   count?: number;
-  /** If `count` is above 0 or has `at_least`: a marker at this revision would leave nothing to count. */
+  /** The revision to use as the read marker (the request's `after`) so that none of the room's current messages is counted. Present only if `count` is above 0 or `at_least` is set. */
   last?: Revision;
   /** The number of connections that receive exactly this room's messages, up to two seconds ago. Absent unless the request had `listeners`. */
   listeners?: number;
   /** `true` if a server did not report, so that `listeners` may be too low; otherwise absent. */
   listeners_partial?: boolean;
-  /** The number of usernames in the room, without nested rooms. With `counts`, it is 0 unless the client may read the room's presence. */
+  /** The number of usernames in the room, without nested rooms. In the response to a request that counts messages (`counts`), it is 0 unless the client may read the room's presence. */
   members: number;
-  /** The revision of a message from `by`, if `count` starts after it and not after the requested revision. */
+  /** The revision of a message that the reader (the user in the request's `by`) sent. Present only if counting started after that message instead of after the requested revision. */
   own?: Revision;
   /** The room's name. */
   room: RoomName;
@@ -669,15 +669,15 @@ export type Room = {
 
 /** Rooms that a client may join and read, with the permissions that it has in each as a member. */
 export type RoomGroup = {
-  /** Whether the client may edit and delete its own messages, whatever the rule's `members_edit`. */
+  /** Whether the client may edit and delete its own messages in these rooms, even if a room's configuration rule does not let authors do so (`members_edit`). */
   edit?: boolean;
   /** Whether the client may react. If absent, the token's other permissions decide. */
   react?: boolean;
   /** The rooms, as literal names. */
   rooms: string[];
-  /** Whether the client may send any message, whatever the rule's `members_send`. */
+  /** Whether the client may send any message in these rooms, even if a room's configuration rule restricts what members may send (`members_send`). */
   send?: boolean;
-  /** Patterns for the state keys that the client may write, in addition to the rule's `members_write`. */
+  /** Patterns for the state keys that the client may write in these rooms. They add to the keys that a room's configuration rule lets all members write (`members_write`). */
   write?: string[];
 };
 
@@ -715,6 +715,8 @@ export type ServerMessage = {
   origin: string;
   /** Payload of `Welcome`. */
   payload: {
+    /** Whether many clients are connecting to this server. A client should then wait before it opens standby connections. */
+    busy?: boolean;
     /** The client id that identifies this connection's session. */
     client: ClientId;
     /** The id of the cluster incarnation. If it changes, revisions and sequence numbers restart. */
@@ -727,7 +729,7 @@ export type ServerMessage = {
     leader: NodeId | null;
     /** The limits that the client must respect. */
     limits: Limits;
-    /** How many of `members` to connect to. A gateway sends it in response to a `Hello` with `gateways`. */
+    /** The most servers, among those listed in `members`, that the client should be connected to. A gateway sends this field if the client's `Hello` asked for the list of all gateways (`gateways: true`). */
     max_connections?: number;
     /** All servers of the cluster. */
     members: Member[];
@@ -739,7 +741,7 @@ export type ServerMessage = {
     observed: Endpoint;
     /** Whether this server accepts a closing page's last requests in one `POST`. It is absent if the HTTP fallback is off. */
     one_shot?: boolean;
-    /** The oldest earlier session of this client whose write results the cluster has kept, along with those of all later ones. It is absent if there is none. */
+    /** The number of the oldest earlier session of this client whose write results the cluster still stores for retries. The results of all later sessions are stored too. It is absent if the cluster stores none of an earlier session. */
     results_since?: SessionNumber;
     /** Whether the session given in `Hello` was resumed with its registrations. */
     resumed: boolean;
@@ -897,7 +899,7 @@ export type ServerMessage = {
   payload: {
     /** The faults of the archive, if there are any. */
     archive_faults?: ArchiveFault[];
-    /** The time since a periodic backup last had every write, in milliseconds. It requires the same permission as `version`. */
+    /** The time since the newest periodic backup was last known to contain every write, in milliseconds. Reading it requires the `admin` permission, or `GetStatus` on a loopback server without authentication. */
     backup_age_ms?: number;
     /** The id of the cluster incarnation; empty until the server knows it. */
     cluster: string;
@@ -909,7 +911,7 @@ export type ServerMessage = {
     ends_in_ms?: number;
     /** The current epoch. */
     epoch: number;
-    /** On a gateway, the pending switch to a newer storage format. It requires the same permission as `version`. */
+    /** On a gateway, the pending switch to a newer storage format. Reading it requires the `admin` permission, or `GetStatus` on a loopback server without authentication. */
     format_switch?: FormatSwitch;
     /** The id of the cluster's leader, if known. */
     leader: NodeId | null;
@@ -935,9 +937,9 @@ export type ServerMessage = {
     users?: number;
     /** The software version. The version, uptime and counts require the `admin` permission. `GetStatus` also returns them on a loopback server without authentication. */
     version?: string;
-    /** The problems that refuse no writes, if there are any. All but `store_unavailable` and `outbox_unavailable` require the same permission as `version`. */
+    /** The problems that need an operator but cause no writes to be refused, if there are any. Any caller gets `store_unavailable`, `outbox_unavailable` and `rehearsal`. The others require the `admin` permission, or `GetStatus` on a loopback server without authentication. */
     warnings?: StatusWarning[];
-    /** The other lasting conditions that refuse the writes of many users, if there are any. */
+    /** The lasting conditions that make the server refuse the writes of many users, such as a full memory budget or a log store that accepts no writes. Faults of the archive are in `archive_faults` instead. Absent if there are none. */
     write_faults?: StatusWarning[];
   };
 } | {
@@ -1296,7 +1298,7 @@ export type ServerMessage = {
   origin: string;
   /** Payload of `MembersChanged`. */
   payload: {
-    /** The gateways that have started since this connection's last list, and so need clients. */
+    /** The gateways that have started since the server last sent the list of gateways on this connection. Being new, they need clients to move to them. */
     joined?: NodeId[];
     /** All servers of the cluster. */
     members: Member[];
@@ -1326,7 +1328,7 @@ export type ServerMessage = {
   origin: string;
   /** Payload of `ServerLost`. */
   payload: {
-    /** The id of the server that may have failed. A client that uses it should probe it before moving. */
+    /** The id of the server that may have failed. A client that is connected to that server should test the connection with a `Ping` before it moves to another server. */
     node: NodeId;
   };
 } | {
