@@ -230,12 +230,9 @@ async fn connect_exits_with_1_if_the_name_is_taken() {
 #[tokio::test]
 async fn connect_survives_a_restart_of_the_server() {
     let mut server = Server::start();
-    let connect = start(&server, &["connect", "ann", "--json"]);
-    let mut watcher = Client::new(&server).await;
-    watcher.call("Subscribe", json!({ "usernames": ["ann"] })).await;
-    if !watcher.is_online("ann").await {
-        watcher.expect_push("UserConnected").await;
-    }
+    let mut connect = start(&server, &["connect", "ann", "--json"]);
+    // Others can see the user before the command has its response. An interrupt until then fails.
+    connect.line().await;
     server.restart();
     let mut watcher = Client::new(&server).await;
     let subscribed = watcher.call("Subscribe", json!({ "usernames": ["ann"] })).await;
@@ -244,7 +241,8 @@ async fn connect_survives_a_restart_of_the_server() {
     }
     connect.interrupt();
     watcher.expect_push("UserDisconnected").await;
-    assert_eq!(connect.finished().await.code, Some(0));
+    let finished = connect.finished().await;
+    assert_eq!(finished.code, Some(0), "{}", finished.stderr);
 }
 
 #[tokio::test]
