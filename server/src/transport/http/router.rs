@@ -161,7 +161,7 @@ pub(super) async fn route(
 }
 
 /// Whether a request publishes messages and needs no CORS handling. Back ends send these at high
-/// rates, so they skip the router, whose boxed layers cost more than parsing and checking a message.
+/// rates, so they skip the router, whose boxed layers cost more than parsing the message.
 fn is_back_end_publish(request: &Request<Body>) -> bool {
     request.method() == Method::POST
         && request.uri().path() == MESSAGES
