@@ -61,7 +61,7 @@ pub(super) struct Pressure {
     /// While the memory use is between `FULL_PERCENT` and `RESERVE_PERCENT`, writes may grow the
     /// data back to this size, even if `ceiling` is lower. `ceiling` alone can be too low: after a
     /// deletion, the memory use can drop below `FULL_PERCENT` and rise again before the deleted
-    /// data is freed. `ceiling` is then set anew, to the smaller size after the deletion.
+    /// data is freed. `ceiling` is then reset to the smaller size after the deletion.
     fitted: usize,
     /// The lowest amount of resident but unallocated memory ([`Sample::unused`]) since the
     /// allocator last returned freed memory to the kernel. If the amount has risen above this
