@@ -114,3 +114,17 @@ class StormTest(unittest.TestCase):
         for play in plays:
             play.silent = frozenset(play.links.values())
         self.assertEqual(max(play.next_attempt_s() for play in plays), 7)
+
+    def test_a_late_heartbeat_behind_a_load_balancer_ends_the_delay_too(self) -> None:
+        members = [{"node": node, "url": "ws://1"} for node in (1, 2, 3)]
+        for seed in range(20):
+            play = Play(seed=seed)
+            play.wait(0.6)
+            link = play.welcome(1, members=members, busy=True)
+            play.pong(link)
+
+            play.silent = frozenset([link])
+            play.wait(6.9)
+            self.assertEqual(play.opened, ["ws://1"])
+            play.wait(0.2)
+            self.assertGreater(len(play.opened), 1)

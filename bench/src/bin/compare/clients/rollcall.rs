@@ -433,6 +433,20 @@ mod tests {
     }
 
     #[test]
+    fn only_the_connect_workload_follows_a_busy_servers_hint() {
+        let welcome = r#"{"type":"Welcome","payload":{"node":1,"busy":true}}"#;
+        for (workload, expected) in
+            [(Workload::Connect, json!(true)), (Workload::Join, Value::Null)]
+        {
+            let context = Context::new(Plan::example(System::Rollcall, workload));
+            let adapted = adapt_welcome(&context, welcome.as_bytes());
+
+            let adapted: Value = serde_json::from_str(&adapted).unwrap();
+            assert_eq!(adapted["payload"]["busy"], expected, "{workload:?}");
+        }
+    }
+
+    #[test]
     fn a_resume_starts_at_the_last_message_and_must_recover() {
         let mut context = Context::new(Plan::example(System::Rollcall, Workload::Resume));
         let mut client =
