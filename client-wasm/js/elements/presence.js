@@ -1,11 +1,11 @@
-// <rollcall-presence>: joins a room, and shows its members through a template. Members choose their own names and
-// metadata, so these only ever become text.
+// <rollcall-presence>: joins a room, and shows its members through a template.
 
 import { invalid } from "../common/arguments.js";
 import { Channel } from "./channel.js";
+import { forgetRows, showMembers } from "./member_rows.js";
 import { RoomElement } from "./room_element.js";
 
-/** @import { Member, Rollcall } from "rollcall-client" */
+/** @import { Rollcall } from "rollcall-client" */
 /** @import { Behavior, Handle } from "./channel.js" */
 
 export class PresenceElement extends RoomElement {
@@ -57,7 +57,10 @@ class Presence {
     const hasNewMeta = meta !== this.#meta;
     this.#meta = meta;
     if (hasNewMeta || this.#channel.isStopped) this.#channel.open();
-    render(element, this.#channel.handle?.members ?? []);
+
+    // A morph may have changed the rows, or reused them for other content.
+    forgetRows(element);
+    showMembers(element, this.#channel.handle?.members ?? []);
   }
 
   /** @param {Handle} handle */
@@ -75,7 +78,7 @@ class Presence {
     if (this.#renderTimer !== undefined) return;
     this.#renderTimer = setTimeout(() => {
       this.#renderTimer = undefined;
-      for (const element of this.#channel.elements) render(element, this.#channel.handle?.members ?? []);
+      for (const element of this.#channel.elements) showMembers(element, this.#channel.handle?.members ?? []);
     });
   };
 }
@@ -87,38 +90,4 @@ function parseMeta(text) {
   } catch (error) {
     throw invalid("meta", `must be a JSON object such as {"label": "Ann"}: ${error}`);
   }
-}
-
-/**
- * @param {Element} element
- * @param {Member[]} members
- */
-function render(element, members) {
-  // Remove the members shown so far, including those that a cached page has kept from its last visit.
-  for (const shown of element.querySelectorAll("[data-member]")) shown.remove();
-
-  const template = element.querySelector("template");
-  if (!template) return;
-  const list = document.createDocumentFragment();
-  for (const member of members) {
-    const copy = document.importNode(template.content, true);
-    for (const slot of copy.querySelectorAll("[data-field]")) {
-      slot.textContent = fieldOf(member, slot.getAttribute("data-field") ?? "");
-    }
-    for (const item of [...copy.children]) {
-      item.setAttribute("data-member", member.name);
-      list.append(item);
-    }
-  }
-  template.after(list);
-}
-
-/**
- * @param {Member} member
- * @param {string} path Such as `name` or `meta.label`.
- */
-function fieldOf(member, path) {
-  const value = path.split(".").reduce((parent, key) => Object(parent)[key], /** @type {unknown} */ (member));
-  // A member could send an object whose conversion to text throws.
-  return ["string", "number", "boolean"].includes(typeof value) ? String(value) : "";
 }

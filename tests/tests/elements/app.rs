@@ -155,7 +155,7 @@ pub(super) fn user_token(subject: &str) -> String {
     sign(subject, &rights)
 }
 
-fn sign(subject: &str, rights: &Value) -> String {
+pub(super) fn sign(subject: &str, rights: &Value) -> String {
     let claims = json!({ "sub": subject, "iat": now(), "exp": now() + 3600, "rollcall": rights });
     Issuer::with_secret("test", SECRET.as_bytes()).sign(&claims)
 }

@@ -5,4 +5,5 @@ mod app;
 mod django;
 mod libraries;
 mod outages;
+mod presence;
 mod rails;

@@ -1,0 +1,43 @@
+//! The rows of `<rollcall-presence>`.
+
+use serde_json::json;
+
+use super::app::{App, Library, has_states, sign};
+use crate::browser_apps::shows;
+
+#[tokio::test]
+async fn a_change_replaces_only_its_members_rows() {
+    let app = App::start(Library::Turbo).await;
+    app.put("/token", &sign("ann", &json!({ "watch": ["rooms/*"], "register": ["rooms/*"] })));
+    app.page(
+        "/list",
+        "<rollcall-presence room=rooms/list watch><dl>
+           <template><dt data-field=name></dt><dd data-field=meta.label></dd></template><dt>end</dt>
+         </dl></rollcall-presence>",
+    );
+    let page = app.open("rows", "/list").await;
+    has_states(&page, "live").await;
+    let register = async |name: &str, label: &str| {
+        let call = format!("connectUser('rooms/list/{name}', {{ meta: {{ label: '{label}' }} }})");
+        page.value(&format!("return sharedClient().then((it) => it.{call}).then(() => 0)")).await;
+    };
+
+    register("ann", "1").await;
+    register("cat", "2").await;
+    register("dan", "3").await;
+    shows(&page, "dt, dd", "ann|1|cat|2|dan|3|end").await;
+    page.value("document.querySelectorAll('[data-member]').forEach((it) => it.className = 'old')")
+        .await;
+
+    register("bob", "4").await;
+    register("cat", "5").await;
+    page.value("sharedClient().then((it) => it.disconnectUser('rooms/list/ann'))").await;
+    shows(&page, "dt, dd", "bob|4|cat|5|dan|3|end").await;
+    shows(&page, ".old", "dan|3").await;
+
+    // Rows that came from another template are replaced at the next change.
+    page.value("document.querySelector('template').innerHTML = '<dt data-field=name></dt>'").await;
+    register("eve", "6").await;
+    shows(&page, "dt, dd", "bob|cat|dan|eve|end").await;
+    page.assert_no_console_errors().await;
+}
