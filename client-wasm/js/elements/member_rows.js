@@ -26,9 +26,9 @@ export function showMembers(element, members) {
   const template = element.querySelector("template");
   const rows = new Set(template && rowsFor(element, template, members));
 
-  // This also removes the rows that a cached page has kept from its last visit.
+  // This also removes the rows that a cached page has kept from its last visit, but not those of a nested element.
   for (const shown of element.querySelectorAll("[data-member]")) {
-    if (!rows.has(shown)) shown.remove();
+    if (!rows.has(shown) && shown.parentElement?.closest(element.localName) === element) shown.remove();
   }
 
   /** @type {Element | null} */
@@ -47,12 +47,18 @@ export function showMembers(element, members) {
 function rowsFor(element, template, members) {
   const html = template.innerHTML;
   const cached = caches.get(element);
+  /** @type {WeakMap<Member, Element[]>} */
   const rows = cached?.html === html ? cached.rows : new WeakMap();
   caches.set(element, { html, rows });
 
   return members.flatMap((member) => {
-    if (!rows.has(member)) rows.set(member, fill(template, member));
-    return /** @type {Element[]} */ (rows.get(member));
+    const known = rows.get(member);
+    // A morph of the element's children may have reused a row for other content.
+    if (known?.every((row) => row.getAttribute("data-member") === member.name)) return known;
+
+    const filled = fill(template, member);
+    rows.set(member, filled);
+    return filled;
   });
 }
 

@@ -32,12 +32,37 @@ async fn a_change_replaces_only_its_members_rows() {
     register("bob", "4").await;
     register("cat", "5").await;
     page.value("sharedClient().then((it) => it.disconnectUser('rooms/list/ann'))").await;
-    shows(&page, "dt, dd", "bob|4|cat|5|dan|3|end").await;
+    shows(&page, "dt, dd", "cat|5|dan|3|bob|4|end").await;
     shows(&page, ".old", "dan|3").await;
+
+    // A morph of the list turns Dan's name into other content.
+    let morph = "const row = document.querySelector('dt.old');
+        row.removeAttribute('data-member'); row.textContent = 'other'";
+    page.value(morph).await;
+    register("bob", "6").await;
+    shows(&page, "dt, dd", "cat|5|dan|3|bob|6|other|end").await;
 
     // Rows that came from another template are replaced at the next change.
     page.value("document.querySelector('template').innerHTML = '<dt data-field=name></dt>'").await;
-    register("eve", "6").await;
-    shows(&page, "dt, dd", "bob|cat|dan|eve|end").await;
+    register("eve", "7").await;
+    shows(&page, "dt, dd", "cat|dan|bob|eve|other|end").await;
     page.assert_no_console_errors().await;
+}
+
+#[tokio::test]
+async fn a_nested_element_keeps_its_rows() {
+    let app = App::start(Library::Turbo).await;
+    app.put("/token", &sign("ann", &json!({ "watch": ["rooms/*"], "register": ["rooms/*"] })));
+    app.page(
+        "/nested",
+        "<rollcall-presence room=rooms/outer><template><div><h2 data-field=name></h2>
+           <rollcall-presence room=rooms/inner><template><p data-field=name></p></template>
+           </rollcall-presence>
+         </div></template></rollcall-presence>",
+    );
+    let page = app.open("nested", "/nested").await;
+    shows(&page, "h2, p", "ann|ann").await;
+
+    page.value("sharedClient().then((it) => it.connectUser('rooms/outer/bob'))").await;
+    shows(&page, "h2, p", "ann|ann|bob|ann").await;
 }
