@@ -91,6 +91,25 @@ async fn the_switch_marks_the_keys_that_equal_the_database_and_creates_none() {
 }
 
 #[tokio::test]
+async fn only_the_first_migration_extends_the_grants() {
+    be_patient();
+    let database = Postgres::start().await;
+    database.execute("CREATE ROLE web; CREATE ROLE relay LOGIN");
+    apply(&database, &unpack(&recorded("dump.sql.gz")));
+    database.execute("GRANT EXECUTE ON ALL FUNCTIONS IN SCHEMA rollcall_outbox TO web");
+    let migration = run(&["outbox", "sql"]).await.stdout;
+    let may_revoke =
+        "SELECT has_function_privilege('web', 'rollcall_outbox.revoke'::regproc, 'EXECUTE')";
+
+    apply(&database, migration.as_bytes());
+    assert_eq!(database.execute(may_revoke).trim(), "t");
+
+    database.execute("REVOKE EXECUTE ON FUNCTION rollcall_outbox.revoke FROM web");
+    apply(&database, migration.as_bytes());
+    assert_eq!(database.execute(may_revoke).trim(), "f");
+}
+
+#[tokio::test]
 async fn the_released_application_works() {
     be_patient();
     let database = Postgres::start().await;

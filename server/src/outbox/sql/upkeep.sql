@@ -139,20 +139,22 @@ CREATE OR REPLACE FUNCTION rollcall_outbox.repair() RETURNS void LANGUAGE sql AS
   SELECT rollcall_outbox.adopt();
 $$;
 
--- Servers begin to deliver once this function exists, so it is created after all others.
-CREATE OR REPLACE FUNCTION rollcall_outbox.version() RETURNS integer LANGUAGE sql AS 'SELECT 2';
-
--- Roles that have privileges on the objects of version 1 get the same privileges on the tables and
--- functions that later versions have added.
 DO $$
-DECLARE statement text;
+DECLARE
+  is_upgrade CONSTANT boolean := to_regprocedure('rollcall_outbox.version()') IS NULL;
+  statement text;
 BEGIN
+  -- Servers begin to deliver once this function exists, so it is created after all others.
+  CREATE OR REPLACE FUNCTION rollcall_outbox.version() RETURNS integer LANGUAGE sql AS 'SELECT 2';
+
+  -- Roles that have privileges on the objects of version 1 get the same privileges on the tables and functions that
+  -- version 2 adds. A repeated run grants nothing, because an operator may have revoked some of them since.
   FOR statement IN
     SELECT concat('GRANT ', privilege_type, ' ON rollcall_outbox.', name, ' TO ', grantee::regrole)
     FROM pg_class, aclexplode(coalesce(relacl, acldefault('r', relowner))),
       unnest(ARRAY['missing', 'lanes', 'parked', 'removed', 'revocations', 'presence', 'presence_changes',
         'presence_position']) name
-    WHERE oid = 'rollcall_outbox.batch'::regclass AND grantee <> 0
+    WHERE oid = 'rollcall_outbox.batch'::regclass AND grantee <> 0 AND is_upgrade
     UNION ALL
     SELECT concat('GRANT EXECUTE ON FUNCTION rollcall_outbox.', name, ' TO ', grantee::regrole)
     FROM pg_proc, aclexplode(coalesce(proacl, acldefault('f', proowner))),
@@ -161,7 +163,7 @@ BEGIN
         'presence_open', 'presence_known', 'presence_record', 'presence_due', 'presence_postpone', 'presence_take',
         'presence_apply', 'presence_erase', 'presence_report', 'micros', 'witnesses', 'witness', 'hold_complete',
         'cut_off', 'confirm', 'lost', 'resume', 'enter', 'has_seal', 'must_revoke']) name
-    WHERE oid = 'rollcall_outbox.take(bigint, bigint)'::regprocedure AND grantee <> 0
+    WHERE oid = 'rollcall_outbox.take(bigint, bigint)'::regprocedure AND grantee <> 0 AND is_upgrade
   LOOP
     EXECUTE statement;
   END LOOP;
