@@ -64,6 +64,11 @@ async fn mark_from(
     }
 
     result?;
+    finish(host).await
+}
+
+/// Records that every key has its mark. The upgrade steps tell operators to wait for this log line.
+pub(super) async fn finish(host: &impl Host) -> Result<(), String> {
     host.apply_step(OutboxStep::FinishMarking).await?;
     tracing::info!("outbox keys marked");
     Ok(())

@@ -315,7 +315,7 @@ impl<'a, H: Host> Relay<'a, H> {
         // Keys from an older log format lack the mark that the outbox wrote them. If the database
         // sends every key again, that write marks each key, so no separate marking is needed.
         if self.marks && refills && !record.has_marked_keys {
-            self.host.apply_step(OutboxStep::FinishMarking).await?;
+            marking::finish(self.host).await?;
         }
         Ok(())
     }

@@ -125,6 +125,9 @@ async fn the_released_application_works() {
     let output = timeout(Duration::from_mins(5), shell.output()).await;
     let output = output.expect("the script ends").expect("sh starts");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+
+    // A new cluster starts with a refill, which marks the keys instead.
+    server.wait_for_log("outbox keys marked").await;
 }
 
 fn recorded(name: &str) -> PathBuf {
