@@ -67,7 +67,8 @@ async fn mark_from(
     finish(host).await
 }
 
-/// Records that every key has its mark. The upgrade steps tell operators to wait for this log line.
+/// Records that every key is marked, or will be by the refill that has just begun. The upgrade
+/// steps tell operators to wait for this log line.
 pub(super) async fn finish(host: &impl Host) -> Result<(), String> {
     host.apply_step(OutboxStep::FinishMarking).await?;
     tracing::info!("outbox keys marked");
