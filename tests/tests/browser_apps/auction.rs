@@ -22,8 +22,9 @@ async fn pages_follow_the_database_and_work_while_rollcall_is_down() {
         async |name| Browser::open(name, &app.url).await.with_timeout(Duration::from_secs(120));
     let (ann, bob) = &join!(open("auction-ann"), open("auction-bob"));
 
-    // A refill can reset only the lots that have a key.
-    assert_eq!(postgres.execute("SELECT count(*) FROM rollcall_outbox.state").trim(), "3");
+    // A refill can reset only the lots that have a key. The row without a room is the relay's own.
+    let keys = "SELECT count(*) FROM rollcall_outbox.state WHERE room <> ''";
+    assert_eq!(postgres.execute(keys).trim(), "3");
 
     assert_eq!(ann.value(TOKEN_STATUS).await, 401);
     sign_in(ann, "ann", "a password").await;

@@ -42,7 +42,8 @@ pub(super) fn plan(workspace: &Workspace, profile: &'static str, scope: Scope) -
     let needs = [optimized.step, "node", "systemd", "flit", "cargo-deb", "cargo-bundle-licenses"];
     steps.push(call(Package, "dist", &needs, dist).on(Lane::Package));
     let needs = ["dist", "debian image"];
-    steps.push(call(Package, "virtual machine", &needs, machine::run).on(Lane::Package).slow());
+    // Beside the suites, the emulator would get so little CPU time that a boot looks like a hang.
+    steps.push(call(Package, "virtual machine", &needs, machine::run).on(Lane::Suites).slow());
     steps.push(call(Package, "crates", &[], dist::check::crates));
     steps.extend(checks(workspace));
     steps.extend(deployments(workspace, server));
