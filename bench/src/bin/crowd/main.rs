@@ -8,6 +8,7 @@ mod mortals;
 mod orders;
 mod row;
 mod servers;
+mod table;
 mod users;
 
 use std::{
@@ -44,7 +45,7 @@ struct Options {
         default_value = "kill,add,rolling,outage,disconnect,restart"
     )]
     events: Vec<Event>,
-    /// Connect the users with TLS
+    /// Connect the users with TLS, and give them a higher priority than the servers, which needs root
     #[arg(long)]
     tls: bool,
     /// Replace Rollcall's client session with a Pusher socket in a presence channel
@@ -53,6 +54,9 @@ struct Options {
     /// Let every tenth Rollcall user ask for a heartbeat of this many seconds
     #[arg(long, value_name = "SECONDS")]
     heartbeat: Option<u64>,
+    /// Keep Rollcall's users in a presence table, and compare it with the directory after each event
+    #[arg(long)]
+    presence_table: bool,
     /// Run all servers and users on one CPU core
     #[arg(long)]
     one_core: bool,
@@ -170,6 +174,10 @@ async fn measure(options: &Options, system: System) -> Result {
             None => "–".to_owned(),
         };
         cells.insert(2, stays);
+        cells.push(match servers.presence_table() {
+            Some(database) => table::compare(database, &servers, wait).await?,
+            None => "–".to_owned(),
+        });
         writeln!(stdout(), "| {label} | {} |", cells.join(" | "))?;
     }
     Ok(())

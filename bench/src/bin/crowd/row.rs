@@ -13,8 +13,8 @@ use crate::{
 pub(crate) const HEADER: &str = "| System | Users | Event | False leaves \
     | Dead users stay, s (least / median / most) | All back, s | Attempts per user \
     | Servers' CPU until back, s | Until settled, s | Users' CPU, s \
-    | Chat p99, ms | Connections per user (most) | Connections per server |\n\
-    |---|--:|---|--:|--:|--:|--:|--:|--:|--:|--:|--:|---|";
+    | Chat p99, ms | Connections per user (most) | Connections per server | Presence table |\n\
+    |---|--:|---|--:|--:|--:|--:|--:|--:|--:|--:|--:|---|---|";
 
 pub(crate) struct Row {
     pub(crate) event: Event,

@@ -26,7 +26,9 @@ pub(crate) struct Servers {
     rollcall: Vec<Server>,
     killed: Option<Server>,
     flags: Vec<String>,
+    /// The database of the gateways' log, and of the presence table.
     postgres: Option<Postgres>,
+    has_table: bool,
     socket_io: Vec<Process>,
     redis: Option<Process>,
     certificates: Option<TempDir>,
@@ -40,6 +42,7 @@ impl Servers {
             killed: None,
             flags: options.flags.clone(),
             postgres: None,
+            has_table: options.presence_table && system != System::SocketIo,
             socket_io: Vec::new(),
             redis: None,
             certificates: options.tls.then(certificates),
@@ -52,6 +55,9 @@ impl Servers {
             }
         }
 
+        if system == System::Gateways || servers.has_table {
+            servers.start_postgres().await?;
+        }
         match system {
             System::Gateways => servers.start_gateways(options.servers).await,
             System::Cluster => servers.start_cluster(),
@@ -61,9 +67,23 @@ impl Servers {
         Ok(servers)
     }
 
-    async fn start_gateways(&mut self, count: u8) {
+    async fn start_postgres(&mut self) -> Result {
         let postgres = self.postgres.insert(Postgres::syncing(&[]).await);
-        self.flags.push(format!("--store={}", postgres.address("crowd")));
+        if self.system == System::Gateways {
+            self.flags.push(format!("--store={}", postgres.address("crowd")));
+        }
+
+        if self.has_table {
+            let schema = bare_command(Path::new("/")).args(["outbox", "sql"]).output()?;
+            // psql would take a leading comment for an option.
+            postgres.execute(&format!("\n{}", String::from_utf8(schema.stdout)?));
+            self.flags.push(format!("--outbox-url={}", postgres.database()));
+            self.flags.push("--outbox-presence=".to_owned());
+        }
+        Ok(())
+    }
+
+    async fn start_gateways(&mut self, count: u8) {
         for _ in 0..count {
             self.add_gateway().await;
         }
@@ -133,6 +153,28 @@ impl Servers {
         self.certificates.as_ref().map(|directory| directory.path().join(CERTIFICATE))
     }
 
+    pub(crate) fn presence_table(&self) -> Option<&Postgres> {
+        self.postgres.as_ref().filter(|_| self.has_table)
+    }
+
+    /// The number of names in the directory.
+    pub(crate) async fn online(&self) -> Result<usize> {
+        let status = self.status(&self.rollcall[0]).await;
+        Ok(serde_json::from_value(status["users"].clone())?)
+    }
+
+    /// A command of the CLI that asks the oldest server, and prints JSON.
+    pub(crate) fn ask(&self, name: &str) -> Command {
+        self.command(name, &self.rollcall[0])
+    }
+
+    fn command(&self, name: &str, server: &Server) -> Command {
+        let mut command = bare_command(Path::new("/"));
+        command.args([name, "--json", "--server", &self.url(server.address().port())]);
+        command.args(self.certificate().map(|file| format!("--ca={}", file.display())));
+        command
+    }
+
     /// Restarts a killed server, unless the next event replaces it.
     pub(crate) async fn prepare(&mut self, event: Event) {
         if let Some(mut killed) = self.killed.take()
@@ -182,7 +224,7 @@ impl Servers {
     }
 
     async fn interrupt_store(&mut self, duration: Duration) {
-        if let Some(postgres) = &mut self.postgres {
+        if let (System::Gateways, Some(postgres)) = (self.system, &mut self.postgres) {
             postgres.crash();
             tokio::time::sleep(duration).await;
             postgres.start_again().await;
@@ -225,10 +267,7 @@ impl Servers {
 
     /// Waits until a server is ready, and returns its status.
     async fn status(&self, server: &Server) -> Value {
-        let mut command = bare_command(Path::new("/"));
-        command.args(["status", "--json", "--server", &self.url(server.address().port())]);
-        command.args(self.certificate().map(|file| format!("--ca={}", file.display())));
-
+        let mut command = self.command("status", server);
         settles("the server is ready", async || {
             let output = command.output().map_err(|error| error.to_string())?;
             if !output.status.success() {

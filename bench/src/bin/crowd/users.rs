@@ -6,6 +6,8 @@ use std::{
     process::{Child, ChildStdin, ChildStdout, Command, Stdio},
 };
 
+use rustix::process::{Pid, setpriority_process};
+
 use crate::{
     Result,
     cpu::Cpu,
@@ -31,6 +33,11 @@ impl Users {
             command.arg(serde_json::to_string(&Orders { users, ..orders.clone() })?);
 
             let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
+            if orders.certificate.is_some() {
+                setpriority_process(Some(Pid::from_child(&child)), TLS_NICE)
+                    .map_err(|error| format!("--tls needs root or CAP_SYS_NICE: {error}"))?;
+            }
+
             let input = child.stdin.take().expect("the input is piped");
             let output = BufReader::new(child.stdout.take().expect("the output is piped"));
             workers.push(Worker { child, input, output });
@@ -86,3 +93,6 @@ impl Drop for Worker {
 
 /// With seven connections each, these users stay below a limit of 20,000 open files.
 const USERS_PER_PROCESS: usize = 2500;
+/// The priority of users with TLS. Their handshakes cost as much as the servers' do, so with equal
+/// priority they wait for each other, and miss deadlines that users with their own devices meet.
+const TLS_NICE: i32 = -8;
