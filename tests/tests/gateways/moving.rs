@@ -92,6 +92,24 @@ async fn new_gateway_gets_a_snapshot_and_keeps_it_across_restarts() {
     }
 }
 
+/// A stopped gateway stays listed until its lease ends, and its port still accepts connections.
+#[tokio::test]
+async fn new_gateway_replays_the_log_instead_of_downloading_from_a_silent_one() {
+    let etcd = Etcd::start(1).await;
+    let store = etcd.address("it");
+    let first = start(&store, StorageMode::Memory, &[]).await;
+    let mut client = Client::new(&first).await;
+    client.register("ann", 7).await;
+    for _ in 0..1_100 {
+        client.call("GetSequenceNumber", json!({})).await;
+    }
+
+    first.stop().await;
+    let other = start(&store, StorageMode::Memory, &[]).await;
+    assert!(next_number(&other).await > 1_100);
+    assert!(!other.log().contains("cannot load a snapshot"), "{}", other.log());
+}
+
 /// The restored state is not in the log, so a gateway that receives it from a peer must persist it.
 #[tokio::test]
 async fn gateway_persists_a_snapshot_received_from_another_gateway() {

@@ -118,6 +118,11 @@ impl Published {
         self.checkpoint.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// The log position of the published state.
+    pub(super) fn position(&self) -> Position {
+        Position(self.position.load(Ordering::Relaxed))
+    }
+
     pub(super) fn state(&self) -> Arc<State> {
         self.view.load_full()
     }
@@ -254,7 +259,7 @@ impl Published {
             role: role(me),
             leader: coordinator,
             epoch: 0,
-            commit: self.position.load(Ordering::Relaxed),
+            commit: self.position().0,
             session_grace_ms: standing.grace_ms,
             bounds: standing.bounds,
             readable: standing.is_up_to_date,

@@ -2,7 +2,8 @@
 //!
 //! A gateway requests a snapshot at `/peer` after proving the cluster secret, like a server of the
 //! built-in cluster. The response holds the whole state, including the secret client ids. A `HEAD`
-//! request returns only the checkpoint, a record of how far the gateway has seen the log.
+//! request returns only the checkpoint, a record of how far the gateway has seen the log, and the
+//! log position of its state.
 
 use std::convert::Infallible;
 use std::io;
@@ -15,7 +16,7 @@ use bytes::Bytes;
 use futures::future::join_all;
 use futures::stream;
 use http_body_util::{BodyExt as _, Empty};
-use hyper::header::{AUTHORIZATION, HOST, HeaderValue};
+use hyper::header::{AUTHORIZATION, HOST, HeaderMap, HeaderValue};
 use hyper::http::uri::Uri;
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
@@ -33,9 +34,9 @@ use tokio::time::{sleep, timeout};
 
 use super::checkpoint::Checkpoint;
 use super::published::Published;
-use super::salt;
 use super::snapshots::Manifest;
 use super::startup::Base;
+use super::{MAX_REPLAYED_ENTRIES, salt};
 use crate::backend::Backup;
 use crate::context::Context;
 use crate::net::cluster_secret::ClusterSecret;
@@ -89,7 +90,9 @@ impl Transfers {
             return text(StatusCode::FORBIDDEN, why);
         }
         if request.method() == Method::HEAD {
-            return with_checkpoint(text(StatusCode::OK, ""), published);
+            let mut reply = text(StatusCode::OK, "");
+            reply.headers_mut().insert(POSITION, published.position().0.into());
+            return with_checkpoint(reply, published);
         }
         let Some((state, salt)) = self.take().await.zip(salt().ok()) else {
             return text(StatusCode::SERVICE_UNAVAILABLE, "this gateway has no state yet\n");
@@ -110,6 +113,10 @@ fn with_checkpoint(mut reply: Reply, published: &Published) -> Reply {
     reply
 }
 
+fn checkpoint_in(headers: &HeaderMap) -> Option<Checkpoint> {
+    serde_json::from_slice(&STANDARD.decode(headers.get(CHECKPOINT)?).ok()?).ok()
+}
+
 fn bearer(key: &str) -> String {
     format!("Bearer {key}")
 }
@@ -127,7 +134,8 @@ pub(super) async fn checkpoints(
     let requests = urls
         .iter()
         .map(|url| timeout(CHECKPOINT_TIMEOUT, request_peer(Method::HEAD, url, base, secret)));
-    join_all(requests).await.into_iter().filter_map(|response| response.ok()?.ok()?.0).collect()
+    let responses = join_all(requests).await.into_iter();
+    responses.filter_map(|response| checkpoint_in(&response.ok()?.ok()?.0)).collect()
 }
 
 async fn peer_urls(log: &Log, is_peer: impl Fn(NodeId, &String) -> bool) -> Vec<String> {
@@ -140,8 +148,8 @@ async fn peer_urls(log: &Log, is_peer: impl Fn(NodeId, &String) -> bool) -> Vec<
 }
 
 /// Fetches a snapshot newer than log position `position` from the log store or another gateway.
-/// `is_needed` is false if this gateway can catch up by reading the log instead. Each source is
-/// then tried only once.
+/// `is_needed` is false if this gateway can catch up by reading the log instead. Only the store and
+/// [one gateway](best_source) are then tried, each once.
 pub(super) async fn fetch(
     log: &Log,
     base: &Base,
@@ -155,7 +163,13 @@ pub(super) async fn fetch(
             Ok(state) => return state,
             Err(error) => tracing::warn!(%error, "cannot load the snapshot from the store"),
         }
-        for url in peer_urls(log, |node, _| node != context.node()).await {
+
+        let mut urls = peer_urls(log, |node, _| node != context.node()).await;
+        if !is_needed {
+            let ask = |url| position_of(url, base, context);
+            urls = Vec::from_iter(best_source(&urls, position, ask).await);
+        }
+        for url in urls {
             match from_peer(&url, log, base, context).await {
                 Ok(state) if state.position > position => return Some(state),
                 Ok(_) => tracing::debug!(%url, "gateway has no newer state"),
@@ -168,6 +182,29 @@ pub(super) async fn fetch(
         context.throttled_log.warn("state", NO_SNAPSHOT);
         sleep(RETRY_DELAY).await;
     }
+}
+
+/// Asks all gateways at once for their position. Returns the one that is furthest ahead, if its
+/// snapshot would save much of the log's replay.
+///
+/// After a restart of all gateways, their ports are crowded with clients. To try a download from
+/// each in turn would cost a timeout per gateway, while sessions expire.
+async fn best_source<'a, F: Future<Output = Option<Position>>>(
+    urls: &'a [String],
+    own: Position,
+    ask: impl Fn(&'a str) -> F,
+) -> Option<String> {
+    let positions = join_all(urls.iter().map(|url| timeout(POSITION_TIMEOUT, ask(url)))).await;
+    let responses = positions.into_iter().zip(urls);
+    let (position, url) = responses.filter_map(|(at, url)| Some((at.ok()??, url))).max()?;
+
+    (position.0 > own.0 + MAX_REPLAYED_ENTRIES).then(|| url.clone())
+}
+
+async fn position_of(url: &str, base: &Base, context: &Context) -> Option<Position> {
+    let secret = context.cluster_secret.as_ref();
+    let (headers, _) = request_peer(Method::HEAD, url, base, secret).await.ok()?;
+    headers.get(POSITION)?.to_str().ok()?.parse().ok().map(Position)
 }
 
 async fn from_store(
@@ -193,11 +230,11 @@ async fn from_peer(
     base: &Base,
     context: &Context,
 ) -> io::Result<ReplicatedState> {
-    let (checkpoint, reader) =
+    let (headers, reader) =
         request_peer(Method::GET, url, base, context.cluster_secret.as_ref()).await?;
     let state = reader.finish(base.directory()).map_err(io::Error::other)?;
     let state = state.ok_or_else(|| io::Error::other("it serves another directory"))?;
-    let checkpoint = checkpoint.ok_or_else(|| io::Error::other(NO_CHECKPOINT))?;
+    let checkpoint = checkpoint_in(&headers).ok_or_else(|| io::Error::other(NO_CHECKPOINT))?;
     adopt(log, &checkpoint.evidence).await?;
     Ok(state)
 }
@@ -218,7 +255,7 @@ async fn request_peer(
     url: &str,
     base: &Base,
     secret: Option<&ClusterSecret>,
-) -> io::Result<(Option<Checkpoint>, stored::Reader)> {
+) -> io::Result<(HeaderMap, stored::Reader)> {
     let uri: Uri = url.parse().map_err(io::Error::other)?;
     let host = uri.host().unwrap_or_default().trim_matches(['[', ']']).to_owned();
     let port =
@@ -244,7 +281,7 @@ async fn download(
     url: &str,
     key: &str,
     response_timeout: Duration,
-) -> io::Result<(Option<Checkpoint>, stored::Reader)> {
+) -> io::Result<(HeaderMap, stored::Reader)> {
     let (mut to, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream))
         .await
         .map_err(io::Error::other)?;
@@ -268,9 +305,7 @@ async fn download(
                 tracing::info!(%url, bytes, "snapshot download in progress");
             }
         }
-        let header =
-            response.headers().get(CHECKPOINT).and_then(|value| STANDARD.decode(value).ok());
-        Ok((header.and_then(|json| serde_json::from_slice(&json).ok()), reader))
+        Ok((response.into_parts().0.headers, reader))
     };
     // The connection closes once the request is done. A connection error also fails the response.
     tokio::join!(exchange, connection).0
@@ -288,6 +323,10 @@ const NO_CHECKPOINT: &str =
     "its snapshot has no checkpoint, so a rollback would go undetected; upgrade that gateway";
 /// The response header with the sender's checkpoint, as Base64 of JSON.
 const CHECKPOINT: &str = "rollcall-checkpoint";
+/// The response header with the log position of the sender's state.
+const POSITION: &str = "rollcall-position";
+/// How long a starting gateway waits for the others' positions before it replays the log.
+const POSITION_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout for asking another gateway how far it has seen the log. It bounds how long an
 /// unreachable gateway delays this one's start.
 const CHECKPOINT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -346,6 +385,23 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_stalled_download_times_out() {
         assert_eq!(check(&[10, 3600]).await, (Err("no further data within 15 s".into()), 25));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_gateway_far_ahead_is_a_source_and_silent_ones_share_a_timeout() {
+        let urls = ["silent", "silent", "400", "1600", "failed", "1501", "silent"];
+        let urls = urls.map(String::from);
+        let ask = async |url: &str| match url {
+            "silent" => std::future::pending().await,
+            _ => url.parse().ok().map(Position),
+        };
+
+        let started = Instant::now();
+        assert_eq!(best_source(&urls, Position(500), ask).await.as_deref(), Some("1600"));
+        assert_eq!(started.elapsed(), POSITION_TIMEOUT);
+
+        assert!(best_source(&urls, Position(599), ask).await.is_some());
+        assert_eq!(best_source(&urls, Position(600), ask).await, None);
     }
 
     #[tokio::test(start_paused = true)]
