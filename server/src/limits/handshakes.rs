@@ -4,6 +4,10 @@
 //! client that is slow to continue delays nobody. Each waiter has an HTTP connection slot, which
 //! bounds the queue.
 //!
+//! A gateway that is short of CPU time has long rounds, so several start after each of those. With
+//! rounds of 100 ms, it would otherwise admit ten clients a second. That is too few to keep the
+//! sessions of a returning crowd from expiring.
+//!
 //! A handshake is only the cheap half of connecting, so the turns also slow down while sessions are
 //! late. Clients then wait here, where giving up costs neither TLS nor an entry in the log.
 
@@ -127,23 +131,43 @@ impl Handshakes {
         let _ = started.await;
     }
 
-    /// Gives out the turns.
-    pub(crate) async fn run(&self) -> Infallible {
+    /// Gives out the turns. A long round earns several only while `may_hurry` returns true.
+    pub(crate) async fn run(&self, may_hurry: impl Fn() -> bool) -> Infallible {
+        let mut turns = 1;
         loop {
             while self.is_empty() {
                 self.arrived.notified().await;
+                turns = 1;
             }
 
+            let began = Instant::now();
+            let mut used = 0;
             for lane in &self.lanes {
-                let Some(waiter) = lane.borrow_mut().pop() else { continue };
-                let _ = waiter.start.send(());
+                if lane.borrow().waiters.is_empty() {
+                    continue;
+                }
+                used = used.max(lane.borrow_mut().start(turns));
                 tokio::task::yield_now().await;
             }
+
+            turns = if may_hurry() { next_turns(used, began.elapsed()) } else { 1 };
             if self.hellos.are_late() {
+                turns = 1;
                 sleep(SLOW_TURN).await;
             }
         }
     }
+}
+
+/// The turns of each lane, after a round that lasted for `took`, in which a lane used `turns`.
+///
+/// Handshakes themselves lengthen a round, which delays the thread's open connections. So there are
+/// never more turns than would fit into [`OVERLOAD_WAIT`] at that round's pace. For example, a round
+/// of 100 ms with one turn earns ten, but only five fit.
+fn next_turns(turns: usize, took: Duration) -> usize {
+    let earned = took.div_duration_f64(SLOW_TURN);
+    let fitting = turns as f64 * OVERLOAD_WAIT.div_duration_f64(took);
+    (earned.min(fitting) as usize).clamp(1, MAX_TURNS)
 }
 
 #[derive(Default)]
@@ -173,6 +197,12 @@ impl Queue {
         let key = Key { address: charged_address(from), is_polling, arrival: self.arrivals };
         self.waiters.insert(key, Waiter { since: Instant::now(), start });
         key
+    }
+
+    /// Lets up to `turns` waiters start their handshakes, and returns how many did.
+    fn start(&mut self, turns: usize) -> usize {
+        let waiters = std::iter::from_fn(|| self.pop()).take(turns);
+        waiters.filter_map(|waiter| waiter.start.send(()).ok()).count()
     }
 
     /// Takes a waiter of the next address: its oldest, or under overload its newest. The oldest
@@ -206,8 +236,10 @@ const OVERLOAD_WAIT: Duration = Duration::from_millis(500);
 /// How many `Hello` requests of a thread may wait that long before its turns slow down.
 const LATE_HELLOS: usize = 128;
 /// The interval between a lane's turns then. They never stop, because a connection may be a peer's
-/// or a health check.
+/// or a health check. A longer round of the event loop earns one turn per this interval.
 const SLOW_TURN: Duration = Duration::from_millis(10);
+/// The most turns of a lane in one round.
+pub(crate) const MAX_TURNS: usize = 16;
 
 #[cfg(test)]
 mod tests {
@@ -228,7 +260,7 @@ mod tests {
             turns.push(turn);
         }
         tokio::time::advance(wait).await;
-        let mut running = pin!(handshakes.run());
+        let mut running = pin!(handshakes.run(|| true));
         let mut order = Vec::new();
         for round in 1..=turns.len() {
             assert!(poll!(&mut running).is_pending());
@@ -236,6 +268,79 @@ mod tests {
             assert_eq!(order.len(), round, "one handshake starts per round");
         }
         order
+    }
+
+    /// Queues 100 clients, and returns how many start in each round of these lengths.
+    async fn started(handshakes: &Handshakes, may_hurry: bool, rounds_ms: &[u64]) -> Vec<usize> {
+        let turn = |_| Box::pin(handshakes.turn(Lane::Client, [192, 0, 2, 1].into()));
+        let mut waiting = Vec::from_iter((0..100).map(turn));
+        let mut count_started = || {
+            let before = waiting.len();
+            waiting.retain_mut(|turn| turn.now_or_never().is_none());
+            before - waiting.len()
+        };
+        assert_eq!(count_started(), 0);
+
+        let mut running = pin!(handshakes.run(|| may_hurry));
+        let mut counts = Vec::new();
+        for round_ms in rounds_ms {
+            assert!(poll!(&mut running).is_pending());
+            counts.push(count_started());
+            tokio::time::advance(Duration::from_millis(*round_ms)).await;
+        }
+        counts
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_long_round_earns_a_bounded_number_of_turns() {
+        let counts = started(&Handshakes::default(), true, &[19, 105, 105, 200, 0, 1]).await;
+        assert_eq!(counts, [1, 1, 4, 10, MAX_TURNS, 1]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn unused_turns_do_not_count_toward_the_pace_of_a_round() {
+        let handshakes = Handshakes::default();
+        let turn = |_| Box::pin(handshakes.turn(Lane::Client, [192, 0, 2, 1].into()));
+        let mut running = pin!(handshakes.run(|| true));
+        let mut waiting = Vec::new();
+
+        // The second round has four turns, and uses one.
+        for arrivals in [2, 0, 100] {
+            waiting.extend((0..arrivals).map(turn));
+            waiting.retain_mut(|turn| turn.now_or_never().is_none());
+            assert!(poll!(&mut running).is_pending());
+            tokio::time::advance(Duration::from_millis(105)).await;
+        }
+        assert_eq!(handshakes.queue(Lane::Client).borrow().waiters.len(), 96);
+    }
+
+    #[test]
+    fn costly_handshakes_do_not_lengthen_rounds_into_an_overload() {
+        for (cost_ms, expected) in [(2, 2), (15, MAX_TURNS), (50, 9), (125, 3), (900, 1)] {
+            let took = |turns| Duration::from_millis(20 + cost_ms * turns as u64);
+            let mut turns = 1;
+            for _ in 0..20 {
+                turns = next_turns(turns, took(turns));
+                assert!(turns == 1 || took(turns) <= OVERLOAD_WAIT, "{turns} of {cost_ms} ms");
+            }
+            assert_eq!(turns, expected, "{cost_ms} ms");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_long_round_earns_no_turns_unless_the_server_may_hurry() {
+        assert_eq!(started(&Handshakes::default(), false, &[100; 3]).await, [1, 1, 1]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_long_round_earns_no_turns_while_sessions_are_late() {
+        let handshakes = Handshakes::default();
+        let links = (0..=LATE_HELLOS as u64).map(LinkId);
+        let _late = Vec::from_iter(links.map(|link| handshakes.hellos.insert(link)));
+        tokio::time::advance(OVERLOAD_WAIT).await;
+
+        // Every other round passes in the pause between two turns.
+        assert_eq!(started(&handshakes, true, &[100; 5]).await, [1, 0, 1, 0, 1]);
     }
 
     #[tokio::test(start_paused = true)]

@@ -23,7 +23,7 @@ use crate::archive::driver;
 use crate::backend::{
     self, Batch, ChangeInterest, Channels, Delivery, HAND_OVER_TIMEOUT, Source, StopResult, ToShard,
 };
-use crate::limits::connections;
+use crate::limits::{connections, handshakes};
 use crate::net::PeerEndpoint;
 use crate::platform::set_thread_nice;
 use crate::service::shard::Shard;
@@ -297,9 +297,9 @@ async fn serve_shard(
         links.spawn_local(run_upkeep(Arc::clone(&shard.service)));
     }
     let host = Host::new(Rc::clone(&shard), first, peers);
-    // `give_turns` lets waiting handshakes start one at a time. It is polled directly in the loop
-    // below. If it were spawned on `links`, the task set of this shard's connections, it would wait
-    // behind all busy connections before each handshake.
+    // `give_turns` lets waiting handshakes start. It is polled directly in the loop below. If it
+    // were spawned on `links`, the task set of this shard's connections, it would wait behind all
+    // busy connections before each handshake.
     let mut turns = Box::pin(host.give_turns());
     let mut arrivals = Box::pin(receive_connections(&mut arrived, links, &host));
     let mut access = shard.context().access_changes();
@@ -408,6 +408,7 @@ const EVENT_INTERVAL: u32 = 8;
 /// faster than it completes handshakes. Otherwise a peer's connection would wait in the channel
 /// behind clients, before it can be recognized as a peer's.
 const ARRIVALS_PER_ROUND: usize = 32;
+const _: () = assert!(ARRIVALS_PER_ROUND > handshakes::MAX_TURNS);
 /// How long in-flight requests may take once shutdown has begun.
 const IN_FLIGHT_TIMEOUT: Duration = Duration::from_millis(100);
 /// How long connections may take to close at shutdown.

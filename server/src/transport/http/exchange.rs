@@ -49,7 +49,16 @@ impl Host {
     }
 
     pub(crate) async fn give_turns(&self) -> Infallible {
-        self.handshakes.run().await
+        // Several handshakes per round keep peers waiting in the listen backlog. A cluster's quorum
+        // depends on those, and a gateway that is behind its store needs the CPU time to catch up.
+        // Without admission control, late sessions would not slow the turns down again.
+        let context = self.shard.context();
+        let may_hurry = || {
+            context.config.log.is_some()
+                && self.shard.service.backend.is_in_contact()
+                && context.access().controls_admission()
+        };
+        self.handshakes.run(may_hurry).await
     }
 }
 

@@ -39,7 +39,7 @@ async fn turns(shard: &Shard) -> usize {
         }
     };
     let running = async {
-        futures::future::select(pin!(arrivals), pin!(handshakes.run())).await;
+        futures::future::select(pin!(arrivals), pin!(handshakes.run(|| true))).await;
     };
     let _ = timeout(Duration::from_millis(95), running).await;
     started
