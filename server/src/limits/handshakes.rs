@@ -162,8 +162,8 @@ impl Handshakes {
 /// The turns of each lane, after a round that lasted for `took`, in which a lane used `turns`.
 ///
 /// Handshakes themselves lengthen a round, which delays the thread's open connections. So there are
-/// never more turns than would fit into [`OVERLOAD_WAIT`] at that round's pace. For example, a round
-/// of 100 ms with one turn earns ten, but only five fit.
+/// never more turns than would fit into [`OVERLOAD_WAIT`] at that round's pace. For example, a
+/// round of 100 ms with one turn earns ten, but only five fit.
 fn next_turns(turns: usize, took: Duration) -> usize {
     let earned = took.div_duration_f64(SLOW_TURN);
     let fitting = turns as f64 * OVERLOAD_WAIT.div_duration_f64(took);

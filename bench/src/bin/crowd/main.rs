@@ -45,7 +45,7 @@ struct Options {
         default_value = "kill,add,rolling,outage,disconnect,restart"
     )]
     events: Vec<Event>,
-    /// Connect the users with TLS, and give them a higher priority than the servers, which needs root
+    /// Connect the users with TLS, and raise their priority, which needs root
     #[arg(long)]
     tls: bool,
     /// Replace Rollcall's client session with a Pusher socket in a presence channel
@@ -54,7 +54,7 @@ struct Options {
     /// Let every tenth Rollcall user ask for a heartbeat of this many seconds
     #[arg(long, value_name = "SECONDS")]
     heartbeat: Option<u64>,
-    /// Keep Rollcall's users in a presence table, and compare it with the directory after each event
+    /// Keep a presence table, and compare it with the directory after each event
     #[arg(long)]
     presence_table: bool,
     /// Run all servers and users on one CPU core
