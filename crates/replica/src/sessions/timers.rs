@@ -97,6 +97,9 @@ pub(crate) enum Cause {
     /// The server with this id has reported the close of the session's last connection.
     Closed(NodeId),
     Incident(Incident),
+    /// The session's last connection had closed before this takeover. It belongs to the takeover's
+    /// crowd, but its client has noticed the loss, so no slow heartbeat is awaited.
+    ClosedBefore(Incident),
     /// The session reconnected after this incident, and has lost its connection again.
     ///
     /// Its client has evidently noticed the incident, so the timer omits the extra wait for clients
@@ -112,8 +115,8 @@ pub(crate) struct Incident {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Kind {
-    /// The server with this id, or an unknown one, has closed its client connections.
-    Closing(Option<NodeId>),
+    /// The server with this id has closed its client connections.
+    Closing(NodeId),
     /// The server with this id was lost while its client connections were open.
     Lost(NodeId),
     /// A leader is new, or a gateway has rejoined. Any server may have been lost.
@@ -149,8 +152,9 @@ type Queue = BTreeSet<(Instant, Identity)>;
 #[derive(Clone, Debug, Default)]
 struct Crowd {
     missing: Queue,
-    /// The sessions that reconnected after the incident, and have lost their connection again.
-    missing_again: Queue,
+    /// The missing sessions whose clients have noticed the loss of their connection. They wait for
+    /// no slow heartbeat.
+    aware: Queue,
     /// The reconnects that postpone the expiry of all the incident's sessions. Only the first
     /// reconnect of each subject (user) counts, so that one user cannot keep all others online.
     progress: Progress,
@@ -189,17 +193,6 @@ struct Server {
     advisory: Advisory,
     heard_at: Instant,
     closing: Option<Incident>,
-}
-
-impl Incident {
-    /// Derives a separate incident for the sessions whose connections are known to have closed
-    /// before a takeover (a change of leader, or a gateway's join).
-    ///
-    /// Those clients have noticed the failure, so their sessions do not get the extra wait for the
-    /// slow heartbeats of a frozen server's clients.
-    pub(crate) const fn closed(self) -> Self {
-        Self { kind: Kind::Closing(None), ..self }
-    }
 }
 
 impl Timers {
@@ -246,7 +239,7 @@ impl Timers {
         // first. Those disconnects looked ordinary, so they are regrouped as one incident now.
         let announced = self.servers.get_mut(&node).and_then(|server| server.closing.take());
         if announced.is_none() {
-            self.adopt(Incident { at: now, kind: Kind::Closing(Some(node)) });
+            self.adopt(Incident { at: now, kind: Kind::Closing(node) });
         }
 
         Incident { at: now, kind: Kind::Lost(node) }
@@ -258,7 +251,7 @@ impl Timers {
         self.end_silence(now, (node, advisory.process));
 
         let closing = advisory.is_closing.then(|| {
-            let new = Incident { at: now, kind: Kind::Closing(Some(node)) };
+            let new = Incident { at: now, kind: Kind::Closing(node) };
             self.closing(now, node).unwrap_or_else(|| self.adopt(new))
         });
         self.servers.insert(node, Server { advisory, heard_at: now, closing });
@@ -280,7 +273,7 @@ impl Timers {
                 let outage = self.outage_of(now, incident, absence.subject.as_ref());
                 Cause::Incident(outage.unwrap_or(incident))
             }
-            Cause::Resumed(_) => cause,
+            Cause::ClosedBefore(_) | Cause::Resumed(_) => cause,
         };
 
         let Absence { identity, subject, .. } = absence;
@@ -384,8 +377,13 @@ impl Timers {
             let own_hold = self.own_progress(&timer).map(|own| own.held_until.min(limit));
             let held_until = own_hold.filter(|until| now < *until);
             if held_until.is_none() && timer.held_until.is_none() {
-                self.forget_crowds(now);
-                return Some(identity);
+                let holding = self.earlier_hold(now, &identity, &timer).filter(|_| now < limit);
+                let Some(earlier) = holding else {
+                    self.forget_crowds(now);
+                    return Some(identity);
+                };
+                self.insert(identity, Timer { cause: Some(Cause::Resumed(earlier)), ..timer });
+                continue;
             }
 
             // The timer has fired, but the session does not expire yet. If `held_until` is set,
@@ -396,6 +394,21 @@ impl Timers {
         }
     }
 
+    /// Finds an incident whose crowd is still held, and from which this session had only just
+    /// returned when a further incident cut it off.
+    ///
+    /// For example, 15,000 users return after a restart, and a gateway that falls behind drops 30
+    /// of them again. Those queue behind all others, so their own small crowd makes no progress.
+    fn earlier_hold(&self, now: Instant, identity: &Identity, timer: &Timer) -> Option<Incident> {
+        timer.incident()?;
+
+        let holds = |crowd: &Crowd| {
+            now < crowd.progress.held_until
+                && crowd.has_just_resumed(identity, timer.since, self.grace)
+        };
+        self.crowds.iter().rfind(|(_, crowd)| holds(crowd)).map(|(incident, _)| *incident)
+    }
+
     /// The first timer of each queue, with the time at which it fires.
     ///
     /// That is the timer's deadline or the end of its incident's postponement, whichever is later,
@@ -404,7 +417,7 @@ impl Timers {
         let crowds = self.crowds.iter().flat_map(|(incident, crowd)| {
             let held_until = crowd.progress.held_until;
             let awaited_until = self.awaited_until(*incident, crowd);
-            [(&crowd.missing, held_until.max(awaited_until)), (&crowd.missing_again, held_until)]
+            [(&crowd.missing, held_until.max(awaited_until)), (&crowd.aware, held_until)]
         });
         let others = [&self.ordinary, &self.held].map(|queue| (queue, Instant::default()));
 
@@ -519,10 +532,8 @@ impl Timers {
             return Cause::Incident(mass);
         }
 
-        let has_just_resumed = |crowd: &Crowd| {
-            crowd.resumed.get(&absence.identity).is_some_and(|at| now.since(*at) < self.grace)
-        };
-        let own = self.crowds.iter().rfind(|(_, crowd)| has_just_resumed(crowd));
+        let is_own = |crowd: &Crowd| crowd.has_just_resumed(&absence.identity, now, self.grace);
+        let own = self.crowds.iter().rfind(|(_, crowd)| is_own(crowd));
         own.map_or(Cause::Closed(node), |(incident, _)| Cause::Resumed(*incident))
     }
 
@@ -558,7 +569,7 @@ impl Timers {
     /// needed because the first closed connections are reported before the incident is recognized.
     fn adopt(&mut self, incident: Incident) -> Incident {
         let is_caused = |at: Instant, node: NodeId| {
-            let is_own = [Kind::Mass, Kind::Closing(Some(node))].contains(&incident.kind);
+            let is_own = [Kind::Mass, Kind::Closing(node)].contains(&incident.kind);
             is_own && incident.at.since(at) <= WINDOW
         };
         let is_closing = incident.kind != Kind::Mass;
@@ -678,7 +689,9 @@ impl Timers {
         match timer.cause {
             _ if timer.held_until.is_some() => &mut self.held,
             Some(Cause::Incident(incident)) => &mut self.crowd(incident).missing,
-            Some(Cause::Resumed(incident)) => &mut self.crowd(incident).missing_again,
+            Some(Cause::ClosedBefore(incident) | Cause::Resumed(incident)) => {
+                &mut self.crowd(incident).aware
+            }
             Some(Cause::Closed(_)) | None => &mut self.ordinary,
         }
     }
@@ -718,6 +731,13 @@ impl Timers {
     }
 }
 
+impl Crowd {
+    /// Whether the session reconnected within the grace period before `lost_at`.
+    fn has_just_resumed(&self, identity: &Identity, lost_at: Instant, grace: Duration) -> bool {
+        self.resumed.get(identity).is_some_and(|at| lost_at.since(*at) < grace)
+    }
+}
+
 impl Progress {
     fn count_return(&mut self, now: Instant, held_until: Instant) {
         self.returns += 1;
@@ -745,7 +765,11 @@ impl Timer {
 
     const fn incident(&self) -> Option<Incident> {
         match self.cause {
-            Some(Cause::Incident(incident) | Cause::Resumed(incident)) => Some(incident),
+            Some(
+                Cause::Incident(incident)
+                | Cause::ClosedBefore(incident)
+                | Cause::Resumed(incident),
+            ) => Some(incident),
             Some(Cause::Closed(_)) | None => None,
         }
     }

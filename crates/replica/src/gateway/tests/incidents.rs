@@ -471,6 +471,37 @@ fn a_session_that_returns_before_the_leases_of_a_full_restart_end_is_of_the_crow
     world.check_leaves(2 * GRACE, USERS, USERS - 1);
 }
 
+/// A full restart, just before which this user's connection has closed.
+fn restarted_after_the_close_of(user: u64) -> World {
+    let mut world = crowded(2);
+    world.client_input(2, ClientInput::Unlinked { link: LinkId(user) });
+    world.gateways.iter_mut().for_each(|reader| reader.runs = false);
+    (1..=3).for_each(|gateway| world.lose(gateway));
+    world.join(4);
+    world
+}
+
+#[test]
+fn a_session_that_closed_before_a_full_restart_waits_with_the_others() {
+    let mut world = restarted_after_the_close_of(USERS - 1);
+    for user in 1..USERS {
+        world.advance(GRACE / 2);
+        assert_eq!(world.users() as u64, USERS);
+        world.link(4, user, &format!("client-{user}"));
+    }
+
+    world.check_leaves(2 * GRACE, USERS, USERS - 1);
+}
+
+#[test]
+fn a_session_that_closed_before_a_full_restart_awaits_no_slow_heartbeat() {
+    let mut world = restarted_after_the_close_of(0);
+    world.advise(4, SLOW);
+
+    world.check_leaves(GRACE, USERS, USERS - 1);
+    world.check_leaves(25 * SECOND - 3 * TICK, USERS - 1, 0);
+}
+
 #[test]
 fn a_mass_disconnect_is_awaited() {
     let mut world = World::new(2);

@@ -139,6 +139,45 @@ fn a_resumed_session_is_ordinary_again_after_one_grace_period() {
 }
 
 #[test]
+fn a_session_that_a_second_incident_cuts_off_at_once_still_waits_with_its_first_crowd() {
+    let mut rig = Rig::new();
+    rig.lose(A, 0..4);
+    rig.until(3_000).resume(0..2);
+    rig.advise(B, CLOSING);
+    rig.until(6_999).close(B, 0..1);
+    rig.close(B, 10..11);
+    rig.until(7_000).close(B, 1..2);
+    rig.until(10_000).resume(2..3);
+    assert_eq!(rig.expiries([0, 1, 10]), [18_000, 11_000, 10_999]);
+}
+
+#[test]
+fn a_session_of_two_crowds_waits_for_the_later_one_too() {
+    let mut rig = Rig::new();
+    rig.lose(A, 0..1);
+    rig.until(100).resume(0..1);
+    rig.until(1_000).lose(B, 0..2);
+    rig.until(4_000).resume(1..2);
+    assert_eq!(rig.expiries([0]), [12_000]);
+}
+
+#[test]
+fn two_crowds_together_postpone_an_expiry_by_five_minutes_at_most() {
+    let mut rig = Rig::new();
+    rig.lose(A, 0..1);
+    rig.until(3_000).resume(0..1);
+    rig.lose(B, 0..1);
+
+    // One more session joins the first crowd for each that returns, so that it stays small.
+    let first = Cause::Incident(Incident { at: at(0), kind: Kind::Lost(A) });
+    for step in 1..=100 {
+        rig.start(100 + step..101 + step, 1, first);
+        rig.until(3_000 + step * 3_500).resume(100 + step..101 + step);
+    }
+    assert_eq!(rig.expiries([0]), [307_000]);
+}
+
+#[test]
 fn a_later_incident_does_not_extend_an_earlier_one() {
     for second in [A, B] {
         let mut rig = Rig::new();
