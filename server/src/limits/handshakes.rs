@@ -4,7 +4,7 @@
 //! client that is slow to continue delays nobody. Each waiter has an HTTP connection slot, which
 //! bounds the queue.
 //!
-//! A gateway that is short of CPU time has long rounds, so several start after each of those. With
+//! A gateway that is short of CPU time has long rounds, so several can start after each. With
 //! rounds of 100 ms, it would otherwise admit ten clients a second. That is too few to keep the
 //! sessions of a returning crowd from expiring.
 //!

@@ -410,7 +410,8 @@ impl Replica {
                     break;
                 }
 
-                let Some(identity) = self.timers.poll(self.now) else { return };
+                // This timer may be postponed instead, and the proof does not cover a later one.
+                let Some(identity) = self.timers.poll(due) else { continue };
                 if !self.expire(&identity) {
                     break;
                 }

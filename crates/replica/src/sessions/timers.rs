@@ -62,8 +62,8 @@ pub(crate) struct Timers {
     /// For each subject (user), the number of its sessions that have an expiry timer.
     by_subject: BTreeMap<SubjectKey, usize>,
     ordinary: Queue,
-    /// The overdue sessions that are kept only because other sessions of the same subject (user)
-    /// are still reconnecting. They are ordered by when that postponement ends.
+    /// The overdue sessions that are kept only because sessions of the same subject (user), or of
+    /// an earlier crowd, are still reconnecting. They are ordered by when that postponement ends.
     held: Queue,
     crowds: BTreeMap<Incident, Crowd>,
     servers: BTreeMap<NodeId, Server>,
@@ -141,8 +141,7 @@ struct Timer {
     /// Why the session has no connection: an ordinary disconnect, or an incident that may postpone
     /// the expiry. `None` for a timer that is never postponed.
     cause: Option<Cause>,
-    /// Until when the reconnects of the same subject's other sessions postpone this expiry. It is
-    /// set only while the timer is in the queue [`Timers::held`].
+    /// When this timer leaves the queue [`Timers::held`]. It is set only while the timer is there.
     held_until: Option<Instant>,
 }
 
@@ -374,39 +373,34 @@ impl Timers {
             let limit = timer.due + MAX_POSTPONEMENT;
             assert!((timer.due..=limit).contains(&fires), "a timer keeps its bounds");
 
-            let own_hold = self.own_progress(&timer).map(|own| own.held_until.min(limit));
-            let held_until = own_hold.filter(|until| now < *until);
+            let own_hold = self.own_progress(&timer).map(|own| own.held_until);
+            let hold = own_hold.max(self.earlier_hold(&identity, &timer));
+            let held_until = hold.map(|until| until.min(limit)).filter(|until| now < *until);
             if held_until.is_none() && timer.held_until.is_none() {
-                let holding = self.earlier_hold(now, &identity, &timer).filter(|_| now < limit);
-                let Some(earlier) = holding else {
-                    self.forget_crowds(now);
-                    return Some(identity);
-                };
-                self.insert(identity, Timer { cause: Some(Cause::Resumed(earlier)), ..timer });
-                continue;
+                self.forget_crowds(now);
+                return Some(identity);
             }
 
             // The timer has fired, but the session does not expire yet. If `held_until` is set,
-            // other sessions of the same subject (user) are still reconnecting, and the timer waits
-            // until then. Otherwise such a wait has just ended. The timer then rejoins those of all
-            // sessions that the same incident cut off, whose reconnects may postpone it again.
+            // sessions of the same subject (user) or of an earlier crowd are still reconnecting,
+            // and the timer waits until then. Otherwise such a wait has just ended. The timer then
+            // rejoins those of its own crowd, whose reconnects may postpone it again.
             self.insert(identity, Timer { held_until, ..timer });
         }
     }
 
-    /// Finds an incident whose crowd is still held, and from which this session had only just
-    /// returned when a further incident cut it off.
+    /// Until when a session is held by the crowds from which it had only just returned when it lost
+    /// its connection.
     ///
     /// For example, 15,000 users return after a restart, and a gateway that falls behind drops 30
     /// of them again. Those queue behind all others, so their own small crowd makes no progress.
-    fn earlier_hold(&self, now: Instant, identity: &Identity, timer: &Timer) -> Option<Incident> {
-        timer.incident()?;
+    fn earlier_hold(&self, identity: &Identity, timer: &Timer) -> Option<Instant> {
+        let subject = timer.subject.as_ref()?;
+        let is_earlier = |crowd: &&Crowd| crowd.has_just_resumed(identity, timer.since, self.grace);
 
-        let holds = |crowd: &Crowd| {
-            now < crowd.progress.held_until
-                && crowd.has_just_resumed(identity, timer.since, self.grace)
-        };
-        self.crowds.iter().rfind(|(_, crowd)| holds(crowd)).map(|(incident, _)| *incident)
+        let earlier = self.crowds.values().filter(is_earlier);
+        let progress = earlier.flat_map(|it| [Some(&it.progress), it.subjects.get(subject)]);
+        progress.flatten().map(|progress| progress.held_until).max()
     }
 
     /// The first timer of each queue, with the time at which it fires.
@@ -604,11 +598,15 @@ impl Timers {
     /// not the one that `timer` belongs to.
     fn count_return(&mut self, now: Instant, timer: &Timer, identity: &Identity) {
         let (Some(incident), Some(subject)) = (timer.incident(), &timer.subject) else { return };
-        // A reconnected session that disconnects again counts toward the same incident, but only
+        // A reconnected session that disconnects again counts toward the same incidents, but only
         // for a limited time. Otherwise one client that keeps reconnecting would keep the
         // incident's records in memory forever.
-        if now < incident.at + MAX_POSTPONEMENT {
-            self.add_resumed(now, incident, identity.clone());
+        let is_own = |(other, crowd): &(&Incident, &Crowd)| {
+            **other == incident || crowd.has_just_resumed(identity, timer.since, self.grace)
+        };
+        let own = Vec::from_iter(self.crowds.iter().filter(is_own).map(|(own, _)| *own));
+        for own in own.into_iter().filter(|own| now < own.at + MAX_POSTPONEMENT) {
+            self.add_resumed(now, own, identity.clone());
         }
 
         let Some(held_until) = self.hold_after_return(now, timer) else { return };

@@ -152,6 +152,40 @@ fn a_session_that_a_second_incident_cuts_off_at_once_still_waits_with_its_first_
 }
 
 #[test]
+fn a_session_that_is_dropped_twice_still_waits_with_its_first_crowd() {
+    let mut rig = Rig::new();
+    rig.lose(A, 0..3);
+    rig.until(3_000).resume(0..1);
+    rig.advise(B, CLOSING);
+    rig.close(B, 0..1);
+    rig.until(3_500).resume(0..1);
+    rig.until(7_200).close(B, 0..1);
+    rig.until(10_000).resume(1..2);
+    assert_eq!(rig.expiries([0]), [18_000]);
+}
+
+#[test]
+fn a_device_that_is_dropped_again_waits_with_the_others_of_its_subject() {
+    let mut rig = Rig::new();
+    rig.first_tab = 0;
+    rig.lose(A, 0..3);
+    rig.until(3_000).resume(0..1);
+    rig.lose(B, 0..1);
+    rig.until(10_000).resume(1..2);
+    assert_eq!(rig.expiries([0]), [18_000]);
+}
+
+#[test]
+fn the_sessions_of_a_second_incident_do_not_slow_the_progress_of_the_first() {
+    let mut rig = Rig::new();
+    rig.lose(A, 0..202);
+    rig.until(3_000).resume(2..202);
+    rig.lose(B, 2..202);
+    rig.until(10_000).resume(1..2);
+    assert_eq!(rig.expiries([0, 2]), [18_000, 18_000]);
+}
+
+#[test]
 fn a_session_of_two_crowds_waits_for_the_later_one_too() {
     let mut rig = Rig::new();
     rig.lose(A, 0..1);
