@@ -143,17 +143,18 @@ impl Expiry {
 
         let client = &identity.0;
         let gateways = state.directory.attached(client);
-        if gateways.is_empty() {
-            return self.start(now, state, identity, Cause::ClosedBefore(takeover));
-        }
-        let incident = self.loss_of(state, client).map_or(takeover, |loss| loss.incident);
+        let incident = match self.loss_of(state, client) {
+            Some(loss) => loss.incident,
+            None if gateways.is_empty() => takeover.closed(),
+            None => takeover,
+        };
 
         // Before the lease of its crashed gateway ended, the client may have reconnected to another
         // gateway and lost that connection too. The session then counts as having reconnected once
         // (`Cause::Resumed`), so its timer omits the extra wait for clients that have not noticed
         // the crash yet.
         let has_left = |gateway: &Position| self.returned_at(*gateway, client).is_some();
-        let has_resumed = gateways.iter().all(has_left);
+        let has_resumed = !gateways.is_empty() && gateways.iter().all(has_left);
         let cause = if has_resumed { Cause::Resumed(incident) } else { Cause::Incident(incident) };
         self.start(now, state, identity, cause);
     }

@@ -63,7 +63,7 @@ pub(crate) struct Timers {
     by_subject: BTreeMap<SubjectKey, usize>,
     ordinary: Queue,
     /// The overdue sessions that are kept only because sessions of the same subject (user), or of
-    /// an earlier crowd, are still reconnecting. They are ordered by when that postponement ends.
+    /// a related crowd, are still reconnecting. They are ordered by when that postponement ends.
     held: Queue,
     crowds: BTreeMap<Incident, Crowd>,
     servers: BTreeMap<NodeId, Server>,
@@ -97,9 +97,6 @@ pub(crate) enum Cause {
     /// The server with this id has reported the close of the session's last connection.
     Closed(NodeId),
     Incident(Incident),
-    /// The session's last connection had closed before this takeover. It belongs to the takeover's
-    /// crowd, but its client has noticed the loss, so no slow heartbeat is awaited.
-    ClosedBefore(Incident),
     /// The session reconnected after this incident, and has lost its connection again.
     ///
     /// Its client has evidently noticed the incident, so the timer omits the extra wait for clients
@@ -115,8 +112,8 @@ pub(crate) struct Incident {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Kind {
-    /// The server with this id has closed its client connections.
-    Closing(NodeId),
+    /// The server with this id, or an unknown one, has closed its client connections.
+    Closing(Option<NodeId>),
     /// The server with this id was lost while its client connections were open.
     Lost(NodeId),
     /// A leader is new, or a gateway has rejoined. Any server may have been lost.
@@ -151,9 +148,8 @@ type Queue = BTreeSet<(Instant, Identity)>;
 #[derive(Clone, Debug, Default)]
 struct Crowd {
     missing: Queue,
-    /// The missing sessions whose clients have noticed the loss of their connection. They wait for
-    /// no slow heartbeat.
-    aware: Queue,
+    /// The sessions that reconnected after the incident, and have lost their connection again.
+    missing_again: Queue,
     /// The reconnects that postpone the expiry of all the incident's sessions. Only the first
     /// reconnect of each subject (user) counts, so that one user cannot keep all others online.
     progress: Progress,
@@ -192,6 +188,17 @@ struct Server {
     advisory: Advisory,
     heard_at: Instant,
     closing: Option<Incident>,
+}
+
+impl Incident {
+    /// Derives a separate incident for the sessions whose connections are known to have closed
+    /// before a takeover (a change of leader, or a gateway's join).
+    ///
+    /// Those clients have noticed the failure, so their sessions do not get the extra wait for the
+    /// slow heartbeats of a frozen server's clients.
+    pub(crate) const fn closed(self) -> Self {
+        Self { kind: Kind::Closing(None), ..self }
+    }
 }
 
 impl Timers {
@@ -238,7 +245,7 @@ impl Timers {
         // first. Those disconnects looked ordinary, so they are regrouped as one incident now.
         let announced = self.servers.get_mut(&node).and_then(|server| server.closing.take());
         if announced.is_none() {
-            self.adopt(Incident { at: now, kind: Kind::Closing(node) });
+            self.adopt(Incident { at: now, kind: Kind::Closing(Some(node)) });
         }
 
         Incident { at: now, kind: Kind::Lost(node) }
@@ -250,7 +257,7 @@ impl Timers {
         self.end_silence(now, (node, advisory.process));
 
         let closing = advisory.is_closing.then(|| {
-            let new = Incident { at: now, kind: Kind::Closing(node) };
+            let new = Incident { at: now, kind: Kind::Closing(Some(node)) };
             self.closing(now, node).unwrap_or_else(|| self.adopt(new))
         });
         self.servers.insert(node, Server { advisory, heard_at: now, closing });
@@ -272,7 +279,7 @@ impl Timers {
                 let outage = self.outage_of(now, incident, absence.subject.as_ref());
                 Cause::Incident(outage.unwrap_or(incident))
             }
-            Cause::ClosedBefore(_) | Cause::Resumed(_) => cause,
+            Cause::Resumed(_) => cause,
         };
 
         let Absence { identity, subject, .. } = absence;
@@ -374,7 +381,7 @@ impl Timers {
             assert!((timer.due..=limit).contains(&fires), "a timer keeps its bounds");
 
             let own_hold = self.own_progress(&timer).map(|own| own.held_until);
-            let hold = own_hold.max(self.earlier_hold(&identity, &timer));
+            let hold = own_hold.max(self.related_hold(&identity, &timer));
             let held_until = hold.map(|until| until.min(limit)).filter(|until| now < *until);
             if held_until.is_none() && timer.held_until.is_none() {
                 self.forget_crowds(now);
@@ -382,24 +389,28 @@ impl Timers {
             }
 
             // The timer has fired, but the session does not expire yet. If `held_until` is set,
-            // sessions of the same subject (user) or of an earlier crowd are still reconnecting,
+            // sessions of the same subject (user) or of a related crowd are still reconnecting,
             // and the timer waits until then. Otherwise such a wait has just ended. The timer then
             // rejoins those of its own crowd, whose reconnects may postpone it again.
             self.insert(identity, Timer { held_until, ..timer });
         }
     }
 
-    /// Until when a session is held by the crowds from which it had only just returned when it lost
-    /// its connection.
+    /// Until when other crowds hold a session: those from which it had only just returned, and the
+    /// other part of a takeover's crowd ([`Incident::closed`]).
     ///
     /// For example, 15,000 users return after a restart, and a gateway that falls behind drops 30
     /// of them again. Those queue behind all others, so their own small crowd makes no progress.
-    fn earlier_hold(&self, identity: &Identity, timer: &Timer) -> Option<Instant> {
+    fn related_hold(&self, identity: &Identity, timer: &Timer) -> Option<Instant> {
+        let own = timer.incident()?;
         let subject = timer.subject.as_ref()?;
-        let is_earlier = |crowd: &&Crowd| crowd.has_just_resumed(identity, timer.since, self.grace);
+        let related = self.crowds.iter().filter(|(other, crowd)| {
+            other.closed() == own
+                || own.closed() == **other
+                || crowd.has_just_resumed(identity, timer.since, self.grace)
+        });
 
-        let earlier = self.crowds.values().filter(is_earlier);
-        let progress = earlier.flat_map(|it| [Some(&it.progress), it.subjects.get(subject)]);
+        let progress = related.flat_map(|(_, it)| [Some(&it.progress), it.subjects.get(subject)]);
         progress.flatten().map(|progress| progress.held_until).max()
     }
 
@@ -411,7 +422,7 @@ impl Timers {
         let crowds = self.crowds.iter().flat_map(|(incident, crowd)| {
             let held_until = crowd.progress.held_until;
             let awaited_until = self.awaited_until(*incident, crowd);
-            [(&crowd.missing, held_until.max(awaited_until)), (&crowd.aware, held_until)]
+            [(&crowd.missing, held_until.max(awaited_until)), (&crowd.missing_again, held_until)]
         });
         let others = [&self.ordinary, &self.held].map(|queue| (queue, Instant::default()));
 
@@ -563,7 +574,7 @@ impl Timers {
     /// needed because the first closed connections are reported before the incident is recognized.
     fn adopt(&mut self, incident: Incident) -> Incident {
         let is_caused = |at: Instant, node: NodeId| {
-            let is_own = [Kind::Mass, Kind::Closing(node)].contains(&incident.kind);
+            let is_own = [Kind::Mass, Kind::Closing(Some(node))].contains(&incident.kind);
             is_own && incident.at.since(at) <= WINDOW
         };
         let is_closing = incident.kind != Kind::Mass;
@@ -687,9 +698,7 @@ impl Timers {
         match timer.cause {
             _ if timer.held_until.is_some() => &mut self.held,
             Some(Cause::Incident(incident)) => &mut self.crowd(incident).missing,
-            Some(Cause::ClosedBefore(incident) | Cause::Resumed(incident)) => {
-                &mut self.crowd(incident).aware
-            }
+            Some(Cause::Resumed(incident)) => &mut self.crowd(incident).missing_again,
             Some(Cause::Closed(_)) | None => &mut self.ordinary,
         }
     }
@@ -763,11 +772,7 @@ impl Timer {
 
     const fn incident(&self) -> Option<Incident> {
         match self.cause {
-            Some(
-                Cause::Incident(incident)
-                | Cause::ClosedBefore(incident)
-                | Cause::Resumed(incident),
-            ) => Some(incident),
+            Some(Cause::Incident(incident) | Cause::Resumed(incident)) => Some(incident),
             Some(Cause::Closed(_)) | None => None,
         }
     }

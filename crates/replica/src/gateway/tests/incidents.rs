@@ -1,5 +1,7 @@
 //! Tests of an outage that all gateways share (G12), and of the wait for a returning crowd (G8).
 
+use std::ops::Range;
+
 use super::*;
 use crate::command::{Call, CallId};
 use crate::sessions::advisory::Advisory;
@@ -471,10 +473,13 @@ fn a_session_that_returns_before_the_leases_of_a_full_restart_end_is_of_the_crow
     world.check_leaves(2 * GRACE, USERS, USERS - 1);
 }
 
-/// A full restart, just before which this user's connection has closed.
-fn restarted_after_the_close_of(user: u64) -> World {
+/// A full restart, just before which these users' connections have closed.
+fn restarted_after_closing(users: Range<u64>) -> World {
     let mut world = crowded(2);
-    world.client_input(2, ClientInput::Unlinked { link: LinkId(user) });
+    for user in users {
+        world.client_input(2, ClientInput::Unlinked { link: LinkId(user) });
+    }
+
     world.gateways.iter_mut().for_each(|reader| reader.runs = false);
     (1..=3).for_each(|gateway| world.lose(gateway));
     world.join(4);
@@ -482,20 +487,22 @@ fn restarted_after_the_close_of(user: u64) -> World {
 }
 
 #[test]
-fn a_session_that_closed_before_a_full_restart_waits_with_the_others() {
-    let mut world = restarted_after_the_close_of(USERS - 1);
-    for user in 1..USERS {
-        world.advance(GRACE / 2);
-        assert_eq!(world.users() as u64, USERS);
-        world.link(4, user, &format!("client-{user}"));
-    }
+fn sessions_that_closed_before_a_full_restart_and_the_others_wait_for_each_other() {
+    for closed in [USERS - 1..USERS, 0..USERS - 1] {
+        let mut world = restarted_after_closing(closed);
+        for user in 1..USERS {
+            world.advance(GRACE / 2);
+            assert_eq!(world.users() as u64, USERS);
+            world.link(4, user, &format!("client-{user}"));
+        }
 
-    world.check_leaves(2 * GRACE, USERS, USERS - 1);
+        world.check_leaves(2 * GRACE, USERS, USERS - 1);
+    }
 }
 
 #[test]
 fn a_session_that_closed_before_a_full_restart_awaits_no_slow_heartbeat() {
-    let mut world = restarted_after_the_close_of(0);
+    let mut world = restarted_after_closing(0..1);
     world.advise(4, SLOW);
 
     world.check_leaves(GRACE, USERS, USERS - 1);
