@@ -70,16 +70,17 @@ async fn a_deletion_or_a_higher_limit_lets_writes_resume() {
     let server = cgroup.start(&[]);
     let rooms = fill(&server).await;
 
-    // The server now stays full, whatever it frees.
-    let tight_mib = (anonymous_bytes(&server) / 0.88) as u64 >> 20;
-    cgroup.resize(tight_mib.min(LIMIT_MIB - 1));
-    let limit = "rollcall_memory_limit_bytes";
-    Metrics::wait_for(&server, limit, |bytes| bytes != (LIMIT_MIB << 20) as f64).await;
+    // A full server allows the size that its data had when it became full. That omits a write that
+    // timed out on a slow disk and was applied later, so make it full again with none in flight.
+    cgroup.resize(2 * LIMIT_MIB);
+    wait_for_headline(&server, "Healthy").await;
+    commit(&server, rooms, Some("a")).await.unwrap();
+    cgroup.fit(&server, 0.805..0.82).await;
     wait_for_headline(&server, "Writes refused").await;
 
     // The history still holds the newest values, so their deletion frees nothing yet.
-    commit(&server, rooms - 1, None).await.unwrap();
-    commit(&server, rooms - 1, Some("b")).await.expect("it only takes the deleted values' place");
+    commit(&server, rooms, None).await.unwrap();
+    commit(&server, rooms, Some("b")).await.expect("it only takes the deleted values' place");
     let changes = json!([{ "room": "other", "key": "k", "set": "x".repeat(10_000) }]);
     let mut client = Client::new(&server).await;
     let error = client.refused("Commit", json!({ "changes": changes }), "overloaded").await;
@@ -87,7 +88,7 @@ async fn a_deletion_or_a_higher_limit_lets_writes_resume() {
 
     cgroup.resize(2 * LIMIT_MIB);
     wait_for_headline(&server, "Healthy").await;
-    commit(&server, rooms, Some("a")).await.unwrap();
+    commit(&server, rooms + 1, Some("a")).await.unwrap();
 }
 
 #[tokio::test]
