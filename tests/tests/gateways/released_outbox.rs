@@ -23,6 +23,8 @@ use tokio::{process::Command, time::timeout};
 
 use crate::gateways::support::call;
 
+mod schema_2;
+
 /// Message 1 was delivered. The batch has message 2, which the cluster has applied, a transaction
 /// that was too large for 2.0, and message 3. Messages 4 and 5 wait.
 #[tokio::test]

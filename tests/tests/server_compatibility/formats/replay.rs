@@ -17,6 +17,7 @@ use rollcall_tests::released::{data, unpack};
 use digest::Replay;
 
 mod digest;
+mod marks;
 
 #[test]
 fn journals_of_formats_6_to_9_replay_with_the_released_results() {
@@ -48,6 +49,7 @@ fn journals_of_all_formats_replay_to_the_released_digests() {
     check("8", "upgraded/server-3");
     check("9", "restored");
     check("9", "upgraded/server-3");
+    check("10", "server");
 }
 
 /// These commands reach a log only in races, so the recorded journals lack their results.
