@@ -45,7 +45,7 @@ async fn the_calls_of_schema_2_arrive_once_and_its_records_are_kept() {
     assert_rows(&database, "name", "refused", "caption-1 extra photo photo-1").await;
     assert_rows(&database, "key", "missing", "extra photo").await;
     assert_rows(&database, "name", "removed", "bid lost").await;
-    // A row that the server had to write anew would have today's date.
+    // The recorded rows are dated 2127. If the server rewrote one, it would have today's date.
     let recorded = "presence WHERE online AND since > '2127-01-01'";
     assert_rows(&database, "name", recorded, "techs/ann techs/bob").await;
 
