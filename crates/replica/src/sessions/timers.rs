@@ -401,12 +401,18 @@ impl Timers {
     ///
     /// For example, 15,000 users return after a restart, and a gateway that falls behind drops 30
     /// of them again. Those queue behind all others, so their own small crowd makes no progress.
+    ///
+    /// A takeover's crowd also holds every session that loses its connection within a grace period.
+    /// The takeover may have found it connected while its client still waited for a `Welcome`. If
+    /// the client gives up that attempt, it queues behind the crowd too.
     fn related_hold(&self, identity: &Identity, timer: &Timer) -> Option<Instant> {
-        let own = timer.incident()?;
         let subject = timer.subject.as_ref()?;
+        let own = timer.incident();
+        let takeover = self.takeover.filter(|takeover| timer.since.since(takeover.at) < self.grace);
+
         let related = self.crowds.iter().filter(|(other, crowd)| {
-            other.closed() == own
-                || own.closed() == **other
+            own.is_some_and(|own| other.closed() == own || own.closed() == **other)
+                || takeover.is_some_and(|takeover| [takeover, takeover.closed()].contains(other))
                 || crowd.has_just_resumed(identity, timer.since, self.grace)
         });
 

@@ -51,6 +51,30 @@ fn the_crowd_of_a_lost_follower_or_leader_is_awaited() {
 }
 
 #[test]
+fn a_client_that_gives_up_on_its_welcome_after_an_outage_waits_with_the_crowd() {
+    let (mut world, _) = crowded(3);
+    world.crash(2);
+    world.crash(3);
+    world.advance(GRACE);
+    let waiting = world.link(1, "c1");
+
+    world.start(2);
+    world.start(3);
+    world.advance(GRACE / 5);
+    assert!(world.leader().is_some());
+    close(&mut world, 1, &[waiting]);
+
+    for user in 2..USERS {
+        world.advance(GRACE / 2);
+        world.link(2, &format!("c{user}"));
+    }
+    assert_eq!(online(&world, 2), USERS);
+
+    world.advance(3 * GRACE);
+    assert_eq!(online(&world, 2), USERS - 2);
+}
+
+#[test]
 fn the_crowd_of_a_server_that_shuts_down_is_awaited() {
     let (mut world, links) = crowded(1);
     close(&mut world, 1, &links);

@@ -139,6 +139,30 @@ fn a_resumed_session_is_ordinary_again_after_one_grace_period() {
 }
 
 #[test]
+fn a_takeover_holds_the_sessions_that_disconnect_within_one_grace_period() {
+    for part in [std::convert::identity, Incident::closed] {
+        let mut rig = Rig::new();
+        let crowd = part(rig.timers.handle_takeover(rig.now));
+        rig.start(10..14, 1, Cause::Incident(crowd));
+
+        rig.until(3_000).resume(10..12);
+        rig.until(3_999).close(B, 0..1);
+        rig.until(4_000).close(B, 1..2);
+        rig.until(10_000).resume(12..13);
+        assert_eq!(rig.expiries([0, 1, 13]), [18_000, 8_000, 18_000]);
+    }
+}
+
+#[test]
+fn a_session_that_disconnects_after_a_takeover_makes_no_progress_for_its_crowd() {
+    let mut rig = Rig::new();
+    rig.take_over(10..11);
+    rig.close(B, 0..2);
+    rig.until(3_900).resume(0..1);
+    assert_eq!(rig.expiries([1, 10]), [4_000, 4_000]);
+}
+
+#[test]
 fn a_session_that_a_second_incident_cuts_off_at_once_still_waits_with_its_first_crowd() {
     let mut rig = Rig::new();
     rig.lose(A, 0..4);
@@ -468,7 +492,7 @@ fn two_thousand_users_who_reload_every_40_s_delay_no_expiry() {
 
     // Slow reloads pass the thresholds of size, so only their steady rate excludes them.
     let mut rig = Rig::new();
-    rig.take_over(0..0);
+    rig.take_over(5_000..5_001);
     assert_eq!(stays_beside_reloads(&mut rig, 3_000), [4_000; 100]);
 
     rig.close(A, 0..1_000);
@@ -478,7 +502,7 @@ fn two_thousand_users_who_reload_every_40_s_delay_no_expiry() {
 #[test]
 fn a_new_leader_recognizes_a_mass_disconnect_of_most_subjects() {
     let mut rig = Rig::new();
-    rig.take_over(0..0);
+    rig.take_over(5_000..5_001);
     rig.close(A, 0..1_000);
     assert_eq!(rig.expiries([0]), [8_000]);
 }
