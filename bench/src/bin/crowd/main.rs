@@ -45,9 +45,12 @@ struct Options {
         default_value = "kill,add,rolling,outage,disconnect,restart"
     )]
     events: Vec<Event>,
-    /// Connect the users with TLS, and raise their priority, which needs root
+    /// Connect the users with TLS. This implies --prefer-users
     #[arg(long)]
     tls: bool,
+    /// Raise the users' priority, which needs root. Use it if the crowd saturates the machine
+    #[arg(long)]
+    prefer_users: bool,
     /// Replace Rollcall's client session with a Pusher socket in a presence channel
     #[arg(long, conflicts_with = "heartbeat")]
     pusher: bool,
@@ -161,7 +164,7 @@ async fn measure(options: &Options, system: System) -> Result {
 
         let mut row = Row::begin(event, orders.total, &users);
         match event {
-            Event::Arrival => users = Users::start(&orders)?,
+            Event::Arrival => users = Users::start(&orders, options.prefer_users || options.tls)?,
             Event::Disconnect => users.order(Order::Cut)?,
             _ => servers.apply(event, options).await?,
         }

@@ -22,7 +22,8 @@ impl Mortals {
         // Each group has rooms of its own.
         let first = crowd.total.next_multiple_of(100) + 100 * event;
         let orders = Orders { users: first..first + MORTALS + 1, ..crowd.clone() };
-        let mut mortals = Self { users: Users::start(&orders)?, recent: Recent::default() };
+        let users = Users::start(&orders, false)?;
+        let mut mortals = Self { users, recent: Recent::default() };
 
         let start = Instant::now();
         while mortals.users.report(&mut mortals.recent)?.present < orders.users.len() {

@@ -24,7 +24,7 @@ struct Worker {
 }
 
 impl Users {
-    pub(crate) fn start(orders: &Orders) -> Result<Self> {
+    pub(crate) fn start(orders: &Orders, is_preferred: bool) -> Result<Self> {
         let program = env::var_os("BENCH_USERS_BIN").ok_or("run `cargo xtask bench crowd`")?;
         let mut workers = Vec::new();
         for first in orders.users.clone().step_by(USERS_PER_PROCESS) {
@@ -33,9 +33,9 @@ impl Users {
             command.arg(serde_json::to_string(&Orders { users, ..orders.clone() })?);
 
             let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
-            if orders.certificate.is_some() {
-                setpriority_process(Some(Pid::from_child(&child)), TLS_NICE)
-                    .map_err(|error| format!("--tls needs root or CAP_SYS_NICE: {error}"))?;
+            if is_preferred {
+                setpriority_process(Some(Pid::from_child(&child)), PREFERRED_NICE)
+                    .map_err(|error| format!("the users' priority needs root: {error}"))?;
             }
 
             let input = child.stdin.take().expect("the input is piped");
@@ -93,6 +93,6 @@ impl Drop for Worker {
 
 /// With seven connections each, these users stay below a limit of 20,000 open files.
 const USERS_PER_PROCESS: usize = 2500;
-/// The priority of users with TLS. Their handshakes cost as much as the servers' do, so with equal
+/// The priority of preferred users. Their handshakes cost as much as the servers' do, so with equal
 /// priority they wait for each other, and miss deadlines that users with their own devices meet.
-const TLS_NICE: i32 = -8;
+const PREFERRED_NICE: i32 = -8;
