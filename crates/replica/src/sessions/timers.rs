@@ -402,22 +402,30 @@ impl Timers {
     /// For example, 15,000 users return after a restart, and a gateway that falls behind drops 30
     /// of them again. Those queue behind all others, so their own small crowd makes no progress.
     ///
-    /// A takeover's crowd also holds every session that loses its connection within a grace period.
-    /// The takeover may have found it connected while its client still waited for a `Welcome`. If
-    /// the client gives up that attempt, it queues behind the crowd too.
+    /// The crowd of a [recent takeover](Self::recent_takeover) holds it too, until all are back.
     fn related_hold(&self, identity: &Identity, timer: &Timer) -> Option<Instant> {
         let subject = timer.subject.as_ref()?;
         let own = timer.incident();
-        let takeover = self.takeover.filter(|takeover| timer.since.since(takeover.at) < self.grace);
+        let takeover = self.recent_takeover(timer).map(|takeover| [takeover, takeover.closed()]);
 
         let related = self.crowds.iter().filter(|(other, crowd)| {
             own.is_some_and(|own| other.closed() == own || own.closed() == **other)
-                || takeover.is_some_and(|takeover| [takeover, takeover.closed()].contains(other))
+                || takeover.is_some_and(|parts| parts.contains(other) && crowd.progress.missing > 0)
                 || crowd.has_just_resumed(identity, timer.since, self.grace)
         });
 
         let progress = related.flat_map(|(_, it)| [Some(&it.progress), it.subjects.get(subject)]);
         progress.flatten().map(|progress| progress.held_until).max()
+    }
+
+    /// The takeover, if a timer's session lost its connection within a grace period after it.
+    ///
+    /// The takeover may have found the session connected while its client still waited for a
+    /// `Welcome`. If the client gives up that attempt, it queues behind the takeover's crowd. That
+    /// cannot happen to a Pusher member, which never resumes its session.
+    fn recent_takeover(&self, timer: &Timer) -> Option<Incident> {
+        let can_resume = matches!(timer.subject, Some(SubjectKey::Principal(_)));
+        self.takeover.filter(|takeover| can_resume && timer.since.since(takeover.at) < self.grace)
     }
 
     /// The first timer of each queue, with the time at which it fires.
@@ -614,18 +622,21 @@ impl Timers {
     /// `identity` is the session that has connected. For a Pusher client, that is a new session and
     /// not the one that `timer` belongs to.
     fn count_return(&mut self, now: Instant, timer: &Timer, identity: &Identity) {
-        let (Some(incident), Some(subject)) = (timer.incident(), &timer.subject) else { return };
+        let Some(subject) = &timer.subject else { return };
         // A reconnected session that disconnects again counts toward the same incidents, but only
         // for a limited time. Otherwise one client that keeps reconnecting would keep the
         // incident's records in memory forever.
+        let awaited = [timer.incident(), self.recent_takeover(timer)];
         let is_own = |(other, crowd): &(&Incident, &Crowd)| {
-            **other == incident || crowd.has_just_resumed(identity, timer.since, self.grace)
+            awaited.contains(&Some(**other))
+                || crowd.has_just_resumed(identity, timer.since, self.grace)
         };
         let own = Vec::from_iter(self.crowds.iter().filter(is_own).map(|(own, _)| *own));
         for own in own.into_iter().filter(|own| now < own.at + MAX_POSTPONEMENT) {
             self.add_resumed(now, own, identity.clone());
         }
 
+        let Some(incident) = timer.incident() else { return };
         let Some(held_until) = self.hold_after_return(now, timer) else { return };
         let crowd = self.crowd(incident);
         if crowd.returned.insert(subject.clone()) {

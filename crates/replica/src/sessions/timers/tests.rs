@@ -154,6 +154,29 @@ fn a_takeover_holds_the_sessions_that_disconnect_within_one_grace_period() {
 }
 
 #[test]
+fn a_takeover_holds_a_client_that_gives_up_twice() {
+    let mut rig = Rig::new();
+    rig.take_over(10..14);
+    rig.until(3_000).resume(10..12);
+    rig.close(B, 0..1);
+    rig.until(8_000).resume(0..1);
+    rig.close(B, 0..1);
+    rig.until(10_000).resume(12..13);
+    assert_eq!(rig.expiries([0]), [18_000]);
+}
+
+#[test]
+fn a_takeover_holds_no_later_pusher_member_and_nobody_once_its_crowd_is_back() {
+    for (later, returning) in [(PUSHER, 10..11), (0, 10..12)] {
+        let mut rig = Rig::new();
+        rig.take_over(10..12);
+        rig.close(B, later..later + 1);
+        rig.until(3_000).resume(returning);
+        assert_eq!(rig.expiries([later]), [4_000]);
+    }
+}
+
+#[test]
 fn a_session_that_disconnects_after_a_takeover_makes_no_progress_for_its_crowd() {
     let mut rig = Rig::new();
     rig.take_over(10..11);
