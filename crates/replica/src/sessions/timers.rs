@@ -402,11 +402,12 @@ impl Timers {
     /// For example, 15,000 users return after a restart, and a gateway that falls behind drops 30
     /// of them again. Those queue behind all others, so their own small crowd makes no progress.
     ///
-    /// The crowd of a [recent takeover](Self::recent_takeover) holds it too, until all are back.
+    /// The crowd of a [recent takeover](Self::recent_takeover) holds it too, if that crowd still
+    /// has missing sessions when the timer fires.
     fn related_hold(&self, identity: &Identity, timer: &Timer) -> Option<Instant> {
         let subject = timer.subject.as_ref()?;
         let own = timer.incident();
-        let takeover = self.recent_takeover(timer).map(|takeover| [takeover, takeover.closed()]);
+        let takeover = self.recent_takeover(timer);
 
         let related = self.crowds.iter().filter(|(other, crowd)| {
             own.is_some_and(|own| other.closed() == own || own.closed() == **other)
@@ -418,14 +419,16 @@ impl Timers {
         progress.flatten().map(|progress| progress.held_until).max()
     }
 
-    /// The takeover, if a timer's session lost its connection within a grace period after it.
+    /// Both parts of the takeover, if a session lost its connection within a grace period after it.
     ///
     /// The takeover may have found the session connected while its client still waited for a
     /// `Welcome`. If the client gives up that attempt, it queues behind the takeover's crowd. That
     /// cannot happen to a Pusher member, which never resumes its session.
-    fn recent_takeover(&self, timer: &Timer) -> Option<Incident> {
+    fn recent_takeover(&self, timer: &Timer) -> Option<[Incident; 2]> {
+        let takeover = self.takeover?;
         let can_resume = matches!(timer.subject, Some(SubjectKey::Principal(_)));
-        self.takeover.filter(|takeover| can_resume && timer.since.since(takeover.at) < self.grace)
+        let is_recent = timer.since.since(takeover.at) < self.grace;
+        (can_resume && is_recent).then_some([takeover, takeover.closed()])
     }
 
     /// The first timer of each queue, with the time at which it fires.
@@ -623,12 +626,14 @@ impl Timers {
     /// not the one that `timer` belongs to.
     fn count_return(&mut self, now: Instant, timer: &Timer, identity: &Identity) {
         let Some(subject) = &timer.subject else { return };
+        let takeover = self.recent_takeover(timer);
+
         // A reconnected session that disconnects again counts toward the same incidents, but only
         // for a limited time. Otherwise one client that keeps reconnecting would keep the
         // incident's records in memory forever.
-        let awaited = [timer.incident(), self.recent_takeover(timer)];
         let is_own = |(other, crowd): &(&Incident, &Crowd)| {
-            awaited.contains(&Some(**other))
+            timer.incident() == Some(**other)
+                || takeover.is_some_and(|parts| parts.contains(other))
                 || crowd.has_just_resumed(identity, timer.since, self.grace)
         };
         let own = Vec::from_iter(self.crowds.iter().filter(is_own).map(|(own, _)| *own));
