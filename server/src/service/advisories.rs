@@ -200,7 +200,7 @@ impl Service {
 
         let message = format!(
             "server {node} postpones the expiry of sessions that an incident has cut off, by at \
-             most five minutes, while their clients reconnect; other sessions expire on time"
+             most five minutes, while their clients reconnect"
         );
         Some(StatusWarning::new("expiry_postponed".to_owned(), message))
     }
